@@ -8,7 +8,7 @@ use std::process::Command;
 use clap::Args;
 use clap::builder::BoolishValueParser;
 use keelson_machine::cluster::{Cluster, Flags, LastGood, Layout, Settings, binary};
-use keelson_machine::plan::{Facts, gateway};
+use keelson_machine::plan::Facts;
 use keelson_machine::processes::supervisor::STORED_SETTINGS;
 use keelson_machine::{files, host, plan};
 use keelson_terminal::{Error, Result, say};
@@ -427,9 +427,7 @@ fn digest(layout: &Layout, flag: &str) -> Option<String> {
 /// would come back each time.
 pub fn validate(cluster: &Cluster, layout: &Layout, facts: &Facts) -> Result<()> {
     let processes = plan::possible_processes(cluster, layout, facts);
-    let is_installed =
-        |component: &&String| kind(component) != "gateway" || gateway::is_installed(cluster);
-    for component in cluster.extra_flags.keys().filter(is_installed) {
+    for component in cluster.extra_flags.keys() {
         for process in plan::named(&processes, component)? {
             // Arguments are read in their order, and what is wrong with one is said before the help
             // that ends them.

@@ -8,7 +8,6 @@ use std::process::{Command, Stdio};
 
 use keelson_machine::cluster::{COMPONENTS, Layout};
 use keelson_machine::files;
-use keelson_machine::plan::gateway;
 use keelson_membership::fleet;
 use keelson_terminal::{Error, Result, output};
 use serde::{Deserialize, Serialize};
@@ -22,7 +21,7 @@ pub const DIRECTORY: &str = "usr/lib/keelson";
 
 /// Returns the names of the binaries that every package has.
 pub fn binaries() -> impl Iterator<Item = &'static str> {
-    COMPONENTS.into_iter().chain([gateway::NAME, "keelson"])
+    COMPONENTS.into_iter().chain(["keelson"])
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -10,7 +10,7 @@ use crate::names::{Digest, Scope};
 /// and fairness apply.
 pub const CHUNK_BYTES: u64 = 2 << 20;
 pub const PREFIX: &str = "/images/v1/";
-/// The annotation of a Node whose agent knows pushed images.
+/// A Node annotation without which the servers of 0.7.0 warn that the node lacks pushed images.
 pub const CAPABLE: &str = "keelson.dev/runs-pushed-images";
 
 /// The API server's response to the blobs of an image: the node that takes them, and those that it
@@ -19,7 +19,7 @@ pub const CAPABLE: &str = "keelson.dev/runs-pushed-images";
 pub struct Destination {
     pub node: String,
     pub missing: Vec<Blob>,
-    /// The nodes of an earlier release, which would ask a registry for the name.
+    /// This is always empty. The `keelson` of 0.7.0 fails if the field is missing.
     pub outdated: Vec<String>,
 }
 

@@ -11,7 +11,7 @@ use http_body_util::{BodyExt as _, Limited};
 use keelson_objects::status::StatusError;
 use keelson_objects::{cloud, meta};
 use keelson_process::BoxError;
-use keelson_pushed_images::protocol::{CAPABLE, CHUNK_BYTES, Route};
+use keelson_pushed_images::protocol::{CHUNK_BYTES, Route};
 use keelson_pushed_images::sites::{Node, Ready};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -34,25 +34,12 @@ pub fn ready_nodes(cluster: &Cluster) -> Ready {
             is_behind_nat,
         )
     };
-    Ready(of_nodes(cluster, |node| {
-        is_ready(node).then(|| located(node))
-    }))
-}
-
-pub fn outdated_nodes(cluster: &Cluster) -> Vec<String> {
-    of_nodes(cluster, |node| {
-        meta::annotation(node, CAPABLE)
-            .is_none()
-            .then(|| meta::name(node).to_owned())
-    })
-}
-
-fn of_nodes<T>(cluster: &Cluster, read: impl Fn(&Value) -> Option<T>) -> Vec<T> {
     let nodes = cluster.snapshot("", "nodes").unwrap_or_default();
-    nodes
-        .iter()
-        .filter_map(|node| read(&node.value().ok()?))
-        .collect()
+    let ready = nodes.iter().filter_map(|node| {
+        let node = node.value().ok()?;
+        is_ready(&node).then(|| located(&node))
+    });
+    Ready(ready.collect())
 }
 
 pub async fn call<Reply: DeserializeOwned>(

@@ -142,14 +142,12 @@ fn list(cluster: &Cluster, scope: &Scope) -> Result<Vec<Image>, StatusError> {
 async fn begin(cluster: &Cluster, scope: Scope, body: &[u8]) -> Result<Destination, StatusError> {
     let blobs: Vec<Blob> = serde_json::from_slice(body)
         .map_err(|error| StatusError::bad_request(error.to_string()))?;
-    let mut candidates = placement::candidates(
+    let candidates = placement::candidates(
         &catalog::read(cluster)?,
         &scope,
         &agents::ready_nodes(cluster),
         &[],
     );
-    let outdated = agents::outdated_nodes(cluster);
-    candidates.sort_by_key(|node| outdated.contains(node));
     let (route, mut failures) = (Route::Missing(scope), Vec::new());
     for node in candidates.into_iter().take(MAX_CANDIDATES) {
         match agents::call(cluster, &node, &route, &blobs, SHORT_TIMEOUT).await {
@@ -157,7 +155,7 @@ async fn begin(cluster: &Cluster, scope: Scope, body: &[u8]) -> Result<Destinati
                 return Ok(Destination {
                     node,
                     missing,
-                    outdated,
+                    outdated: Vec::new(),
                 });
             }
             Err(error) => failures.push(error),

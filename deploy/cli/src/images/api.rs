@@ -6,7 +6,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use keelson_pushed_images::protocol::{CHUNK_BYTES, Destination};
 use keelson_pushed_images::{Blob, Image, Walk};
 use keelson_remote::{Remote, decode, keelson_path};
-use keelson_terminal::{Error, Result, in_time, output};
+use keelson_terminal::{Error, Result, in_time};
 use reqwest::header::HeaderMap;
 use reqwest::{Method, StatusCode};
 use serde::de::DeserializeOwned;
@@ -67,19 +67,9 @@ impl Api<'_> {
             walk.read(&read(&document, 0).await?).map_err(Error::new)?;
         }
         let begin = keelson_path("images/begin", &[("namespace", self.namespace)]);
-        let Destination {
-            node,
-            missing,
-            outdated,
-        } = self
+        let Destination { node, missing, .. } = self
             .post(&begin, json!(walk.blobs).to_string().into())
             .await?;
-        if !outdated.is_empty() {
-            let nodes = outdated.join(", ");
-            output::warn(format_args!(
-                "Warning: these nodes ask a registry for {name} until they are upgraded: {nodes}"
-            ));
-        }
         walk.blobs.retain(|blob| missing.contains(blob));
         let sending = stream::iter(&walk.blobs).map(|blob| self.send(&node, blob, &read));
         sending

@@ -14,7 +14,7 @@ use keelson_machine::kept::{
     BACKUP, FORMATS, RETURNED, UNDER_WAY, formats, last_good, path_of, previous, programs,
     require_formats, returned_to,
 };
-use keelson_machine::plan::{Facts, gateway};
+use keelson_machine::plan::Facts;
 use keelson_machine::processes::{Record, supervisor};
 use keelson_machine::{files, plan};
 use keelson_terminal::{Error, Result, say};
@@ -25,7 +25,6 @@ use super::generations;
 fn to_run(cluster: &Cluster) -> Vec<(&'static str, PathBuf)> {
     let components = COMPONENTS
         .into_iter()
-        .chain([gateway::NAME])
         .map(|name| (name, binary(&cluster.binaries, name)));
     let components = components.filter(|(name, _)| !cluster.is_witness || *name == "raftstore");
     components
@@ -74,8 +73,6 @@ pub async fn keep_old(layout: &Layout, cluster: &Cluster, facts: &Facts) -> Resu
                 record.runs(&new),
             ),
             None if name == "keelson" => return Ok(()),
-            // The machine does without one.
-            None if name == gateway::NAME => continue,
             None if name == "cni-bridge" => (layout.state().join("cni/bin").join(name), true),
             // One that does not run on this machine only has to be there.
             None => (new.clone(), true),
@@ -208,7 +205,7 @@ mod tests {
             ("2", true, Some(3)),
         ];
         for (step, (version, comes_up, expected)) in steps.into_iter().enumerate() {
-            for name in COMPONENTS.into_iter().chain([gateway::NAME]) {
+            for name in COMPONENTS {
                 files::write(&cluster.binaries.join(name), version.as_bytes(), 0o755)?;
             }
             keep_old(&layout, &cluster, &facts).await?;

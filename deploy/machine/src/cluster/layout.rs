@@ -6,13 +6,14 @@ use std::path::{Path, PathBuf};
 use keelson_process::identity::TlsFiles;
 
 /// The binaries that lie beside `keelson`.
-pub const COMPONENTS: [&str; 7] = [
+pub const COMPONENTS: [&str; 8] = [
     "raftstore",
     "apiserver",
     "controllers",
     "scheduler",
     "nodeagent",
     "nodeproxy",
+    "gateway",
     "cni-bridge",
 ];
 

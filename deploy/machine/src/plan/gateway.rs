@@ -1,13 +1,9 @@
 //! Whether this machine runs the gateway. It can be switched off.
 
-use crate::cluster::{Cluster, Part, binary};
+use crate::cluster::{Cluster, Part};
 
 /// The name of the gateway's binary, and of its kind of process.
 pub const NAME: &str = "gateway";
-
-pub fn is_installed(cluster: &Cluster) -> bool {
-    binary(&cluster.binaries, NAME).exists()
-}
 
 pub fn runs_on(cluster: &Cluster, node: &str) -> bool {
     let flags = cluster
@@ -19,7 +15,7 @@ pub fn runs_on(cluster: &Cluster, node: &str) -> bool {
         .flatten()
         .rev()
         .find_map(|flag| flag.strip_prefix("--enabled="));
-    enabled != Some("false") && cluster.networking.has(Part::Gateway) && is_installed(cluster)
+    enabled != Some("false") && cluster.networking.has(Part::Gateway)
 }
 
 #[cfg(test)]
@@ -29,9 +25,8 @@ mod tests {
     use crate::plan::{self, Facts};
 
     #[test]
-    fn it_is_planned_where_it_is_installed_and_not_switched_off() {
-        let binaries = tempfile::tempdir().expect("a directory");
-        let mut cluster = Cluster::new(1, Network::Namespaces, 2, 1, binaries.path().to_owned());
+    fn it_is_planned_where_it_is_not_switched_off() {
+        let mut cluster = Cluster::new(1, Network::Namespaces, 2, 1, "/opt/keelson".into());
         let facts = Facts {
             host_address: [192, 0, 2, 1].into(),
             containerd: "containerd".into(),
@@ -43,8 +38,6 @@ mod tests {
                 .map(|process| process.name)
                 .collect()
         };
-        assert!(planned(&cluster).is_empty());
-        std::fs::write(binaries.path().join(NAME), "").expect("a file");
         cluster
             .extra_flags
             .insert("gateway-node-2".into(), vec!["--enabled=false".into()]);

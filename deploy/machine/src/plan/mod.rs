@@ -24,7 +24,7 @@ pub fn processes(cluster: &Cluster, layout: &Layout, facts: &Facts) -> Vec<Proce
     all
 }
 
-/// Also the gateways and tunnels that are switched off or not installed.
+/// Also the gateways and tunnels that are switched off.
 pub fn possible_processes(cluster: &Cluster, layout: &Layout, facts: &Facts) -> Vec<ProcessSpec> {
     let mut all: Vec<ProcessSpec> = (0..cluster.members)
         .map(|index| control_plane::store(cluster, layout, index))
@@ -133,7 +133,12 @@ mod tests {
         let names: Vec<_> = all.iter().map(|process| process.name.as_str()).collect();
         assert_eq!(
             names,
-            ["containerd-blue", "nodeproxy-blue", "nodeagent-blue"]
+            [
+                "containerd-blue",
+                "nodeproxy-blue",
+                "nodeagent-blue",
+                "gateway-blue"
+            ]
         );
         assert!(all[2].arguments.contains(&"--node-ip=192.0.2.2".to_owned()));
         assert!(
@@ -199,7 +204,12 @@ mod tests {
         assert_eq!(names[3..6], ["apiserver", "controllers", "scheduler"]);
         assert_eq!(
             names[6..],
-            ["containerd-node-1", "nodeproxy-node-1", "nodeagent-node-1"]
+            [
+                "containerd-node-1",
+                "nodeproxy-node-1",
+                "nodeagent-node-1",
+                "gateway-node-1"
+            ]
         );
         for member in &all[..3] {
             let initial = member

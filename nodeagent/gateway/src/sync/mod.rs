@@ -18,7 +18,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Secret;
-use keelson_client::{Client, ListOptions, Resource};
+use keelson_client::{Client, Resource};
 use keelson_process::health::HealthCheck;
 use keelson_process::supervision::{Actor, Spec, supervise};
 use keelson_process::{BoxError, Process, SocketStore};
@@ -94,7 +94,7 @@ pub async fn run(
     let wake = changed.clone();
     let wake = Arc::new(move || wake.notify_one());
     let watcher = Watcher {
-        client: client.clone(),
+        client,
         shutdown: process.shutdown.clone(),
         wake,
     };
@@ -103,37 +103,16 @@ pub async fn run(
         server,
         watcher,
         runtime: Handle::current(),
-        ready: ready.clone(),
+        ready,
     };
     let inbox = supervise(
         process,
         Spec::new("routes").mailbox_capacity(1),
         move || Syncer::new(context.clone()),
     );
-    let forward = async {
-        while inbox.send(()).await.is_ok() {
-            changed.notified().await;
-        }
-    };
-    // Servers of a release without a gateway forbid the watch. The node is well all the same.
-    let tolerate = async {
-        sleep(Duration::from_secs(2)).await;
-        while !process.health.is_ready() {
-            let secrets = client.namespaced::<Secret>(published::NAMESPACE);
-            if secrets
-                .list(&ListOptions::labels(published::LABEL))
-                .await
-                .is_err_and(|error| error.is_forbidden())
-            {
-                tracing::warn!(
-                    "the API server does not let this node serve Ingresses; upgrade the servers"
-                );
-                ready.set_ok();
-            }
-            sleep(RETRY).await;
-        }
-    };
-    tokio::join!(forward, tolerate);
+    while inbox.send(()).await.is_ok() {
+        changed.notified().await;
+    }
 }
 
 struct Syncer {
