@@ -14,6 +14,7 @@ use k8s_openapi::api::core::v1::Node;
 use keelson_client::{Client, DeleteOptions, ListOptions, annotation};
 use keelson_machine::cluster::{Cluster, Layout};
 use keelson_machine::processes::supervisor;
+use keelson_machine::requests::unless_gone;
 use keelson_machine::{api, files};
 use keelson_objects::keys::{BACKUP_KIND, BACKUP_PROBLEM};
 use keelson_terminal::{Result, in_time};
@@ -162,7 +163,7 @@ pub async fn publish_local(layout: &Layout, server: &str, report: Option<&Report
                 write_lease(&client, LOCAL, &name, report, owners).await
             }
             None if leases.find(&name).await?.is_some() => {
-                leases.delete(&name, &DeleteOptions::default()).await
+                unless_gone(leases.delete(&name, &DeleteOptions::default())).await
             }
             None => Ok(()),
         }
@@ -190,7 +191,7 @@ pub async fn publish_scheduled(layout: &Layout, reports: &[(String, Report)]) ->
                 .name
                 .filter(|name| !names.contains(name) && metadata.owner_references.is_none())
             {
-                leases.delete(&name, &DeleteOptions::default()).await?;
+                unless_gone(leases.delete(&name, &DeleteOptions::default())).await?;
             }
         }
         Ok::<_, keelson_client::Error>(())

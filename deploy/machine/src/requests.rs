@@ -27,6 +27,17 @@ pub async fn retried<T>(
     .await
 }
 
+/// Awaits the deletion of an object that was read earlier. Another client may have deleted it
+/// since, or replaced it so that the precondition on its UID fails. Neither is an error.
+pub async fn unless_gone(
+    deletion: impl Future<Output = Result<(), keelson_client::Error>>,
+) -> Result<(), keelson_client::Error> {
+    match deletion.await {
+        Err(error) if error.is_not_found() || error.is_conflict() => Ok(()),
+        outcome => outcome,
+    }
+}
+
 /// Returns true if something accepts connections at the address of a node's agent.
 pub async fn is_open(address: Option<SocketAddr>) -> bool {
     let Some(address) = address else { return false };
@@ -56,4 +67,24 @@ pub async fn volumes_on(client: &Client, node: &str) -> Result<Vec<PersistentVol
             .await?
             .items,
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use keelson_objects::status::{GroupResource, StatusError};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_deletion_succeeds_if_the_object_is_gone_or_replaced() {
+        let pods = GroupResource::new("", "pods");
+        for (error, succeeds) in [
+            (StatusError::not_found(&pods, "db-0"), true),
+            (StatusError::conflict(&pods, "db-0", "another UID"), true),
+            (StatusError::forbidden(&pods, "db-0", "a webhook"), false),
+        ] {
+            let outcome = unless_gone(async { Err(error.into()) }).await;
+            assert_eq!(outcome.is_ok(), succeeds, "{outcome:?}");
+        }
+    }
 }

@@ -9,6 +9,7 @@ use keelson_client::local_volumes::{annotate, state_of};
 use keelson_client::{Client, DeleteOptions, ListOptions};
 use keelson_machine::cluster::{Cluster, Layout};
 use keelson_machine::processes::{Presence, Record};
+use keelson_machine::requests::unless_gone;
 use keelson_machine::{api, plan};
 use keelson_supervisor::daemon;
 use keelson_terminal::{Error, Result, in_time, output, say};
@@ -186,7 +187,7 @@ async fn end_pods(client: &Client, moves: &Moves<'_>, grace: u32) -> Result<Opti
             in_time(
                 "delete a pod",
                 API_TIMEOUT,
-                client.namespaced::<Pod>(namespace).delete(name, &how),
+                unless_gone(client.namespaced::<Pod>(namespace).delete(name, &how)),
             )
             .await?;
         }

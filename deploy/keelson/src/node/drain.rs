@@ -6,7 +6,7 @@ use clap::Args;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use keelson_client::local_volumes::state_of;
 use keelson_client::{Client, DeleteOptions, ListOptions, Patch, Resource};
-use keelson_machine::requests::volumes_on;
+use keelson_machine::requests::{unless_gone, volumes_on};
 use keelson_objects::surge;
 use keelson_terminal::{Error, Result, retry, say};
 use keelson_volumes::moves::{FOR_DRAIN, ON_DRAIN, TO_STANDBY};
@@ -417,22 +417,10 @@ async fn send_away(
 pub async fn delete_all(client: &Client, node: &str) -> Result<()> {
     for pod in residents(client, node, None).await? {
         let at_once = DeleteOptions::of_uid(pod.uid).grace_period_seconds(0);
-        unless_gone(
-            "delete a pod",
-            client
-                .namespaced::<Pod>(&pod.namespace)
-                .delete(&pod.name, &at_once)
-                .await,
-        )?;
+        let pods = client.namespaced::<Pod>(&pod.namespace);
+        unless_gone(pods.delete(&pod.name, &at_once))
+            .await
+            .map_err(|error| Error::tried("delete a pod", error).hint("type the command again"))?;
     }
     Ok(())
-}
-
-pub fn unless_gone(what: &str, outcome: Result<(), keelson_client::Error>) -> Result<()> {
-    match outcome {
-        Err(error) if !error.is_not_found() => {
-            Err(Error::tried(what, error).hint("type the command again"))
-        }
-        _ => Ok(()),
-    }
 }

@@ -224,8 +224,17 @@ fn is_of(report: &Report, node: &str) -> bool {
         || (node == "node-1" && cluster::is_founders_name(&report.member.name))
 }
 
+fn unless_node_is_gone(what: &str, outcome: Result<(), keelson_client::Error>) -> Result<()> {
+    match outcome {
+        Err(error) if !error.is_not_found() => {
+            Err(Error::tried(what, error).hint("type the command again"))
+        }
+        _ => Ok(()),
+    }
+}
+
 async fn change(client: &Client, name: &str, patch: Value) -> Result<()> {
-    drain::unless_gone(
+    unless_node_is_gone(
         "change the node",
         client
             .all::<Node>()
@@ -298,7 +307,7 @@ async fn delete(
             .hint("type `keelson down --purge` there, and this command again")
     })?;
     drain::delete_all(client, name).await?;
-    drain::unless_gone(
+    unless_node_is_gone(
         "delete the node",
         client
             .all::<Node>()

@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
 use keelson_client::local_volumes::{annotate, health, state_of};
 use keelson_client::{Client, DeleteOptions, ObjectKey, Patch};
 use keelson_machine::api;
-use keelson_machine::requests::{POLL, TIMEOUT, is_open, retried};
+use keelson_machine::requests::{POLL, TIMEOUT, is_open, retried, unless_gone};
 use keelson_objects::fencing::CONDITION;
 use keelson_terminal::{Error, Result, in_time, output, prompt, say};
 use keelson_volumes::failover::{Health, Obstacle, Situation};
@@ -134,16 +134,11 @@ pub async fn command(client: &Client, options: &Options) -> Result<()> {
             uid,
             ..DeleteOptions::default()
         };
-        match client
-            .namespaced::<Pod>(&key.namespace)
-            .delete(&name, &how)
+        let pods = client.namespaced::<Pod>(&key.namespace);
+        unless_gone(pods.delete(&name, &how))
             .await
-        {
-            Err(error) if !error.is_not_found() && !error.is_conflict() => {
-                return Err(Error::tried("delete a pod", error));
-            }
-            _ => say!("pod {name}: deleted"),
-        }
+            .map_err(|error| Error::tried("delete a pod", error))?;
+        say!("pod {name}: deleted");
     }
     follow(client, &group[0].name, generation).await?;
     claims

@@ -10,6 +10,7 @@ use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, 
 use keelson_client::local_volumes::{image_mode, shape, state_of};
 use keelson_client::storage::volume_name;
 use keelson_client::{DeleteOptions, ListOptions, Patch, annotation, reference};
+use keelson_machine::requests::unless_gone;
 use keelson_terminal::{Error, Result, output, say};
 use keelson_volumes::copier::{Fill, Inspection, RestoreOptions, Size};
 use keelson_volumes::lineage::Verdict;
@@ -378,7 +379,7 @@ async fn move_pods(target: &Target<'_>, record: &Record, node: &str) -> Result<(
         };
         request(
             &format!("delete the pod {name}"),
-            pods.delete(&name, &at_once),
+            unless_gone(pods.delete(&name, &at_once)),
         )
         .await?;
         let managers = plan::managers_back(&pod.metadata);
