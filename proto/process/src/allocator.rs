@@ -14,12 +14,17 @@ pub use tikv_jemallocator::Jemalloc as Fast;
 /// Configures jemalloc for a busy process: four arenas, and a background thread that returns memory
 /// to the kernel once it has been free for half a second. Without that thread, a process that has
 /// become idle would keep all of its free memory.
+///
+/// A thread's cache is trimmed after each MiB of allocations. With the default of 64 KiB, jemalloc
+/// 5.4 empties and refills the cache so often that it takes up to 7 % of a request's instructions.
 pub const BUSY: Configuration = Configuration::new(
-    c"narenas:4,background_thread:true,max_background_threads:1,dirty_decay_ms:500,muzzy_decay_ms:0",
+    c"narenas:4,background_thread:true,max_background_threads:1,dirty_decay_ms:500,\
+      muzzy_decay_ms:0,tcache_gc_incr_bytes:1048576",
 );
 /// Configures jemalloc for a mostly idle process: one arena, which returns free memory to the
-/// kernel at once.
-pub const QUIET: Configuration = Configuration::new(c"narenas:1,dirty_decay_ms:0,muzzy_decay_ms:0");
+/// kernel at once. A thread's cache is trimmed as with [`BUSY`].
+pub const QUIET: Configuration =
+    Configuration::new(c"narenas:1,dirty_decay_ms:0,muzzy_decay_ms:0,tcache_gc_incr_bytes:1048576");
 
 /// A string of jemalloc options in the syntax of `MALLOC_CONF`. jemalloc reads it before `main`
 /// runs.
