@@ -388,8 +388,11 @@ fn what_cannot_be_read_is_named_and_the_rest_is_kept() {
 
 #[test]
 fn an_interrupted_restore_shows_nothing_and_goes_on() {
-    let folder =
-        Folder::with("for name in a b c d; do head -c 3M /dev/urandom >$name; done; ln a z");
+    // Packs are read in windows, and have the files' blobs in any order. `c` is larger than the
+    // four windows that `a` and `b` can touch, so that it cannot be finished without a request.
+    let folder = Folder::with(
+        "for name in a b d; do echo $name >$name; done; ln a z; head -c 9M /dev/urandom >c",
+    );
     let copied = folder.back_up();
     let unfinished = folder.path(".restoring/new/volume");
     assert!(
