@@ -76,7 +76,7 @@ build_components() {
     if [ ! -e "$binaries/apiserver" ]; then
         mkdir -p "$binaries"
         need_room "$binaries" $((release_disk_gib + 1 - $(used_gib "$binaries")))
-        echo "The first build takes about 30 minutes on two cores, and twice as long on one. If it is interrupted, it resumes."
+        echo "The first build takes about 35 minutes on two cores, and twice as long on one. If it is interrupted, it resumes."
         [ "$memory" -ge $job_mib ] || echo "A compiler takes up to $job_mib MiB, so this build needs swap." >&2
     fi
     packages=$(cargo tree --locked --manifest-path "$here/Cargo.toml" --package keelson --edges normal,build --prefix none |
