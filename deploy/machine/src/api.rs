@@ -37,8 +37,8 @@ fn client_as(layout: &Layout, identity: &str) -> Result<Client> {
     let path = layout.kubeconfig(identity);
     let client = || Client::from_kubeconfig(&path, USER_AGENT);
     // The supervisor may be renewing the certificate, and have replaced only its key so far.
-    let after_renewal = |error| match path.exists().then(|| Pairs::lock(layout)) {
-        Some(Ok(_pairs)) => client(),
+    let after_renewal = |error| match path.exists().then(|| Pairs::lock_in_time(layout)) {
+        Some(Ok(Some(_pairs))) => client(),
         _ => Err(error),
     };
     client()

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use keelson_machine::cluster::{Cluster, Layout};
 use keelson_machine::files::{Checked, Fault, exists, is_damaged, read_checked};
+use keelson_machine::pki::Pairs;
 use keelson_machine::store::records;
 use keelson_machine::{files, pki};
 use keelson_membership::keys;
@@ -56,7 +57,17 @@ pub fn problems(layout: &Layout, cluster: &Cluster) -> Vec<String> {
         Remedy::Manual(hint) => format!("{}; {hint}", damage.text()),
         Remedy::Remove(_) => format!("{}; `keelson up` repairs that", damage.text()),
     };
-    find(layout, cluster).map_or_else(
+    let pairs = match Pairs::lock_in_time(layout) {
+        Ok(None) => {
+            return vec![format!(
+                "another process keeps {} locked, so no certificate can be checked or renewed; `lslocks` names it",
+                layout.pki().display()
+            )];
+        }
+        // A user who may not read the keys still learns about the other files.
+        locked => locked.ok().flatten(),
+    };
+    find(layout, cluster, pairs).map_or_else(
         |error| vec![error.to_string()],
         |found| found.into_iter().map(line).collect(),
     )
@@ -64,7 +75,7 @@ pub fn problems(layout: &Layout, cluster: &Cluster) -> Vec<String> {
 
 /// Before a start: repairs what can be repaired, and fails on the rest.
 pub fn check(layout: &Layout, cluster: &Cluster) -> Result<()> {
-    for damage in find(layout, cluster)? {
+    for damage in find(layout, cluster, Pairs::lock(layout).ok())? {
         match &damage.remedy {
             Remedy::Manual(hint) => return Err(Error::new(damage.text()).hint(*hint)),
             Remedy::Remove(file) => {
@@ -116,7 +127,9 @@ fn remove_old_drafts(layout: &Layout) -> Result<()> {
         .try_for_each(|path| files::remove(path))
 }
 
-fn find(layout: &Layout, cluster: &Cluster) -> Result<Vec<Damage>> {
+/// Checks keys and certificates only under their lock, because a pair that is being replaced does
+/// not match.
+fn find(layout: &Layout, cluster: &Cluster, pairs: Option<Pairs<'_>>) -> Result<Vec<Damage>> {
     let mut found = Vec::new();
     let parse = |file: &Path| match keelson_files::read_editable(file) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(serde_json::Value::Null),
@@ -134,8 +147,7 @@ fn find(layout: &Layout, cluster: &Cluster) -> Result<Vec<Damage>> {
         );
     }
     found.extend(copies(layout, cluster)?);
-    // A pair that is being replaced does not match.
-    let Ok(_pairs) = pki::Pairs::lock(layout) else {
+    let Some(_pairs) = pairs else {
         return Ok(found);
     };
     if let Some(file) = missing_key(layout, cluster) {

@@ -69,6 +69,10 @@ pub async fn up(layout: &Layout, options: Options) -> Result<()> {
     let facts = progress
         .step("Checking the machine", async { check(&binaries) })
         .await?;
+    // A supervisor that hangs may hold locks which the next steps need.
+    if hangs::is_supervisor_silent(layout).await {
+        supervisor::end(layout).await;
+    }
     duplicate::check(layout, options.moved).await?;
     if let Some(enable) = options.networking.asked_encryption() {
         wireguard::check_switch(layout, enable).await?;
@@ -148,7 +152,7 @@ async fn replace_binaries(layout: &Layout, cluster: &Cluster, facts: &Facts) -> 
     if !outdated.is_empty() {
         keelson_config::validate(cluster, layout, facts)?;
     }
-    if supervisor::is_outdated(layout) || hangs::is_supervisor_silent(layout).await {
+    if supervisor::is_outdated(layout) {
         supervisor::end(layout).await;
     }
     if outdated.is_empty() {

@@ -1,6 +1,7 @@
 //! A certificate and its key: two files that are replaced together, whenever the power goes.
 
 use std::fs::File;
+use std::time::{Duration, Instant};
 
 use keelson_terminal::Result;
 use nix::fcntl::Flock;
@@ -8,6 +9,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::Layout;
 use crate::files;
+
+const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
+const LOCK_RETRY: Duration = Duration::from_millis(20);
 
 /// A certificate and its private key, both in PEM.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,12 +28,30 @@ pub struct Pairs<'a> {
 }
 
 impl<'a> Pairs<'a> {
-    /// Finishes what was cut short.
+    /// Waits for the lock, and finishes the writes that were cut short.
     pub fn lock(layout: &'a Layout) -> Result<Self> {
         files::directory(&layout.pki(), 0o700)?;
+        Self::recover(layout, files::lock(&layout.pki())?)
+    }
+
+    /// Like [`lock`](Self::lock), but returns `None` if another process keeps the lock. The
+    /// supervisor takes it every few seconds and may hang with it, so a command that diagnoses
+    /// hangs must not wait for ever.
+    pub fn lock_in_time(layout: &'a Layout) -> Result<Option<Self>> {
+        let started = Instant::now();
+        while started.elapsed() < LOCK_TIMEOUT {
+            if let Some(lock) = files::try_lock(&layout.pki())? {
+                return Self::recover(layout, lock).map(Some);
+            }
+            std::thread::sleep(LOCK_RETRY);
+        }
+        Ok(None)
+    }
+
+    fn recover(layout: &'a Layout, lock: Flock<File>) -> Result<Self> {
         let pairs = Self {
             layout,
-            _lock: files::lock(&layout.pki())?,
+            _lock: lock,
         };
         for name in files::names(&layout.pki())
             .iter()

@@ -1,5 +1,8 @@
 //! Whole processes hang, or one thread of each. They are named and replaced, and containers go on.
 
+use std::fs::File;
+use std::thread::JoinHandle;
+
 use keelson_harness::Result;
 use nix::libc;
 use nix::sys::signal::Signal::{SIGCONT, SIGSTOP};
@@ -53,7 +56,7 @@ pub fn threads() -> Result<()> {
         ];
         victims
             .iter()
-            .try_for_each(|(process, thread, _)| hold(pids[*process], thread))?;
+            .try_for_each(|(process, thread, _)| hold(pids[*process], thread).map(drop))?;
         for (process, _, reason) in victims {
             site.until_replaced(process, pids[process])?;
             let threads = kept_threads(site, process)?;
@@ -74,7 +77,14 @@ pub fn threads() -> Result<()> {
         assert_eq!(replaced.count(), victims.len());
 
         // There is no systemd here.
-        hold(pids["supervisor"], "keelson")?;
+        let keys = File::open(site.world.cluster.root().join("etc/keelson/pki"))?;
+        keys.lock()?;
+        let supervisor = hold(pids["supervisor"], "keelson")?;
+        // The lock on the keys lasts as long as the supervisor, as if that hung while it held it.
+        std::thread::spawn(move || {
+            let _ = supervisor.join();
+            drop(keys);
+        });
         site.until_said("status", "the supervisor does not respond")?;
         site.world.cluster.keelson("up", &[])?;
         site.until_healthy()?;
@@ -92,8 +102,9 @@ fn kept_threads(site: &Site, process: &str) -> Result<String> {
     )?)
 }
 
-/// Stops the first thread of this name, as a debugger would, until its process is killed.
-fn hold(pid: i32, name: &str) -> Result<()> {
+/// Stops the first thread of this name, as a debugger would, until its process is killed. The
+/// returned thread ends then.
+fn hold(pid: i32, name: &str) -> Result<JoinHandle<()>> {
     let mut threads = std::fs::read_dir(format!("/proc/{pid}/task"))?.flatten();
     let named = threads.find(|it| {
         std::fs::read_to_string(it.path().join("comm")).is_ok_and(|it| it.trim() == name)
@@ -103,7 +114,7 @@ fn hold(pid: i32, name: &str) -> Result<()> {
         .file_name()
         .to_string_lossy()
         .parse()?;
-    std::thread::spawn(move || {
+    Ok(std::thread::spawn(move || {
         for request in [libc::PTRACE_SEIZE, libc::PTRACE_INTERRUPT] {
             // SAFETY: these requests take no pointers.
             assert_eq!(
@@ -113,6 +124,5 @@ fn hold(pid: i32, name: &str) -> Result<()> {
         }
         // The kernel shows a traced thread until its tracer has seen it end.
         while waitpid(Pid::from_raw(thread), Some(WaitPidFlag::__WALL)).is_ok() {}
-    });
-    Ok(())
+    }))
 }
