@@ -65,6 +65,9 @@ impl Job {
             self.remove_container(id).await?;
         }
         self.check_mounts_respond(&container).await?;
+        if attempt > 0 {
+            Box::pin(self.restore_volumes(&container)).await?;
+        }
         self.context
             .lease_gate
             .pass(&self.pod)

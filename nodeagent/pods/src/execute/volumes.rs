@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use k8s_openapi::api::core::v1::{PersistentVolume, Pod, Volume};
+use k8s_openapi::api::core::v1::{Container, PersistentVolume, Pod, Volume};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use keelson_client::local_volumes::{is_shared, node_of, state_of};
 use keelson_client::storage::claim_behind;
@@ -126,6 +126,33 @@ impl Job {
             None => Ok(Done::Nothing),
             Some(message) => Err(Failure::new(message)),
         }
+    }
+
+    /// Sets the volumes up again if one that the container mounts is gone, as after
+    /// `k3s-killall.sh`. Fails if that does not bring it back.
+    pub(super) async fn restore_volumes(&self, container: &Container) -> Result<(), Failure> {
+        if self.find_gone_volume(container).await?.is_none() {
+            return Ok(());
+        }
+        self.mount_volumes().await?;
+        let Some(name) = self.find_gone_volume(container).await? else {
+            return Ok(());
+        };
+        let message = format!("volume {name:?} has been unmounted on the node: delete the pod");
+        self.events.pod_warning("FailedMount", &message);
+        Err(Failure::because("CreateContainerError", message))
+    }
+
+    async fn find_gone_volume(&self, container: &Container) -> Result<Option<String>, Failure> {
+        let (pod, directory) = (self.pod.clone(), self.directory.clone());
+        let mounts = container.volume_mounts.clone().unwrap_or_default();
+        super::blocking(move || {
+            let declared = spec::spec(&pod).volumes.iter().flatten();
+            let mut mounted = declared.filter(|it| mounts.iter().any(|own| own.name == it.name));
+            let gone = mounted.find(|volume| volumes::is_gone(&directory, volume));
+            gone.map(|volume| volume.name.clone())
+        })
+        .await
     }
 
     /// Rejects a pod that has not started if the node cannot attach its volume, so that its

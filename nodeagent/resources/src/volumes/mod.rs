@@ -138,6 +138,21 @@ fn in_memory(volume: &Volume) -> bool {
         })
 }
 
+/// Returns true if a volume that has been set up is gone, because somebody has unmounted or removed
+/// it. A container would get an empty directory of the node's disk in its place. Blocks.
+pub fn is_gone(pod_directory: &Path, volume: &Volume) -> bool {
+    let Some(path) = path(pod_directory, volume).filter(|_| volume.host_path.is_none()) else {
+        return false;
+    };
+    let medium = volume.empty_dir.as_ref().and_then(|it| it.medium.as_ref());
+    let is_mount =
+        in_memory(volume) || volume.nfs.is_some() || medium.is_some_and(|it| !it.is_empty());
+    match tmpfs::is_mount_point(&path) {
+        Ok(is_mounted) => is_mount && !is_mounted,
+        Err(error) => error.kind() == std::io::ErrorKind::NotFound,
+    }
+}
+
 /// Returns true if the container can write to a volume that outlives its pod and may lie on the
 /// node's own disk.
 pub fn writes_persistent_data(pod: &Pod, container: &Container) -> bool {
