@@ -6,8 +6,8 @@ use keelson_client::informer::{Event, Informer};
 use keelson_client::workqueue::WorkQueue;
 use keelson_client::{Cached, ObjectKey, cloud};
 
-use super::plan;
 use super::reconcile::conflict_of;
+use super::{plan, selection};
 use crate::network::slices;
 use crate::objects::meta;
 
@@ -40,8 +40,8 @@ pub async fn follow_services(services: Informer<Service>, queue: WorkQueue<Objec
                     &new.status,
                     &new.metadata.annotations,
                     &new.metadata.finalizers,
-                ) && old.metadata.deletion_timestamp
-                    == new.metadata.deletion_timestamp;
+                ) && old.metadata.labels == new.metadata.labels
+                    && old.metadata.deletion_timestamp == new.metadata.deletion_timestamp;
                 (plan::has_claims(&old) || plan::has_claims(&new)) && !is_same
             }
             Event::Applied {
@@ -79,6 +79,8 @@ pub async fn follow_nodes(
         let concerned = match event {
             Event::Applied { old, new } => {
                 old.as_deref().and_then(plan::offer) != plan::offer(&new)
+                    || old.as_deref().map(selection::labels).unwrap_or_default()
+                        != selection::labels(&new)
                     || old.as_deref().is_some_and(cloud::has_provider) != cloud::has_provider(&new)
                     || old
                         .as_deref()

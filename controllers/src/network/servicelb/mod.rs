@@ -11,6 +11,7 @@ mod pools;
 mod reconcile;
 mod requests;
 mod rivals;
+mod selection;
 
 use std::sync::Arc;
 

@@ -11,6 +11,7 @@ use keelson_routing::addresses::exclusive_setting;
 use keelson_routing::forward::Transport;
 use keelson_routing::published;
 
+use super::selection;
 use crate::network::backends;
 use crate::objects::{meta, nodes};
 
@@ -131,7 +132,7 @@ pub fn plan<'a>(
     {
         return Err(Rejection::NoPools);
     }
-    let all_nodes: Vec<&Node> = all_nodes.into_iter().collect();
+    let mut all_nodes: Vec<&Node> = all_nodes.into_iter().collect();
     // The proxy of each node refuses the ports of the node's other processes.
     let agents = all_nodes.iter().filter_map(|node| {
         node.status
@@ -151,6 +152,7 @@ pub fn plan<'a>(
     {
         return Err(Rejection::ClusterPort(port.port));
     }
+    selection::retain(&mut all_nodes, service);
     let families = backends::families(service);
     let serves = |node: &&Node| {
         offer(node).is_some() && (!is_local(service) || has_pods(meta::name(&node.metadata)))
