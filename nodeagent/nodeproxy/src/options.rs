@@ -1,7 +1,7 @@
 //! The proxy's options, by the names that kube-proxy and the kubelet have for them.
 
 use std::fmt::Display;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::str::FromStr;
 
@@ -33,6 +33,10 @@ pub struct Options {
     /// CIDR ranges of the cluster's pods: one, or one of each family with a comma.
     #[arg(long, default_value = "10.244.0.0/16", value_parser = list::<IpNet>)]
     pub cluster_cidr: PerFamily<IpNet>,
+    /// CIDR ranges of the machine's addresses at which node ports and the node's load balancers
+    /// respond, e.g. 0.0.0.0/0,::/0 for all, with 127.0.0.1. `primary` stands for --node-ip.
+    #[arg(long, value_name = "RANGES", default_value = "primary")]
+    pub(crate) nodeport_addresses: NodePortAddresses,
     /// IP addresses of the cluster DNS. The proxy adds them to the node's loopback interface and
     /// serves DNS on them.
     #[arg(long, value_delimiter = ',')]
@@ -81,6 +85,36 @@ pub(crate) struct MetricsPorts {
     /// The same for the metrics of the cluster DNS, under CoreDNS's names.
     #[arg(long, default_value_t = 0)]
     pub dns_metrics_port: u16,
+}
+
+/// The addresses of the machine that have node ports.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum NodePortAddresses {
+    #[default]
+    Primary,
+    Within(Vec<IpNet>),
+}
+
+impl FromStr for NodePortAddresses {
+    type Err = ipnet::AddrParseError;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        if text == "primary" {
+            return Ok(Self::Primary);
+        }
+        let ranges = text.split(',').map(|range| range.trim().parse());
+        ranges.collect::<Result<_, _>>().map(Self::Within)
+    }
+}
+
+impl NodePortAddresses {
+    /// The one loopback address that can have node ports. Linux routes no packet from ::1 to a pod.
+    pub const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
+
+    /// Returns true if a range has the address.
+    pub fn contains(&self, address: &IpAddr) -> bool {
+        matches!(self, Self::Within(ranges) if ranges.iter().any(|range| range.contains(address)))
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]

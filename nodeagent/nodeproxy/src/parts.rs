@@ -4,14 +4,19 @@
 use keelson_nftables::{Batch, Connection, Family, IpVersion, Table, dump};
 use keelson_process::BoxError;
 
-use crate::options::{Options, Part};
+use crate::options::{NodePortAddresses, Options, Part};
 use crate::{dns, policies, services};
 
 impl Part {
     /// Removes what an earlier process has left of it.
     pub async fn remove(self, options: &Options) -> Result<(), BoxError> {
         match self {
-            Part::Services => {}
+            Part::Services => {
+                let selection = &options.nodeport_addresses;
+                if selection.contains(&NodePortAddresses::LOOPBACK) {
+                    services::loopback::set_routed(false)?;
+                }
+            }
             Part::NetworkPolicy => policies::pass_all(&options.runtime_dir)?,
             Part::Dns => {
                 for address in &options.cluster_dns {

@@ -16,6 +16,7 @@ use super::guard::{self, Guard, Reserved};
 use super::planner::Plan;
 use crate::context::Context;
 use crate::listeners;
+use crate::options::NodePortAddresses;
 
 /// How soon a process that starts to listen has its port back from a Service.
 const PERIOD: Duration = Duration::from_secs(5);
@@ -36,7 +37,10 @@ pub struct Exposure {
 impl Exposure {
     pub fn new(context: &Context) -> Exposure {
         Exposure {
-            guard: Guard::default(),
+            guard: Guard {
+                node_ports: context.options.nodeport_addresses.clone(),
+                ..Guard::default()
+            },
             read_at: None,
             exposed: HashMap::new(),
             has_changed: false,
@@ -87,6 +91,18 @@ impl Exposure {
         &self.guard.reserved.own
     }
 
+    /// See [`Guard::selected_addresses`].
+    pub async fn selected_addresses(&mut self) -> Option<Vec<IpAddr>> {
+        if self.read_at.is_none() && self.follows_addresses() {
+            self.read_kernel().await;
+        }
+        self.guard.selected_addresses()
+    }
+
+    fn follows_addresses(&self) -> bool {
+        self.guard.node_ports != NodePortAddresses::Primary
+    }
+
     /// The Services that have to be planned again.
     pub fn take_outdated(&mut self) -> Vec<ObjectKey> {
         if std::mem::take(&mut self.has_changed) {
@@ -97,9 +113,10 @@ impl Exposure {
     }
 
     /// Resolves when it is time for [`Exposure::read_kernel`]: never, while all Services have
-    /// cluster IPs only.
+    /// cluster IPs only and no new address of the machine can change that.
     pub async fn due(&self) {
-        match self.read_at.filter(|_| !self.exposed.is_empty()) {
+        let is_needed = !self.exposed.is_empty() || self.follows_addresses();
+        match self.read_at.filter(|_| is_needed) {
             Some(read_at) => tokio::time::sleep_until(read_at + PERIOD).await,
             None => std::future::pending().await,
         }

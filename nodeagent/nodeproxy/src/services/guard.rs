@@ -18,6 +18,7 @@ use super::host_ports::HostPort;
 use super::nodes::Nodes;
 use super::planner::Plan;
 use crate::listeners::Listeners;
+use crate::options::NodePortAddresses;
 
 /// What the API tells of the cluster's own addresses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -66,6 +67,7 @@ pub struct Guard {
     /// The addresses of this machine's interfaces.
     pub local: BTreeSet<IpAddr>,
     pub listeners: Listeners,
+    pub node_ports: NodePortAddresses,
 }
 
 enum Verdict {
@@ -77,6 +79,28 @@ enum Verdict {
 }
 
 impl Guard {
+    /// Returns the machine's addresses within `--nodeport-addresses`, if that has ranges. Those of
+    /// the pod network and of the pools are not the machine's own.
+    pub fn selected_addresses(&self) -> Option<Vec<IpAddr>> {
+        if self.node_ports == NodePortAddresses::Primary {
+            return None;
+        }
+        let is_selected = |address: &IpAddr| {
+            let is_pooled = self.reserved.pools.contains(None, *address)
+                && !self.reserved.own.contains(address);
+            self.node_ports.contains(address) && !self.is_in_cluster(address) && !is_pooled
+        };
+        let all = self.local.iter().copied();
+        let all = all.chain([NodePortAddresses::LOOPBACK]);
+        Some(all.filter(is_selected).collect())
+    }
+
+    /// Returns true if the address lies in the range of the cluster's Services or pods.
+    fn is_in_cluster(&self, address: &IpAddr) -> bool {
+        let mut ranges = self.reserved.ranges.iter();
+        ranges.any(|range| range.contains(address)) || self.nodes.has_pods_at(*address)
+    }
+
     /// Takes from the plan what this node does not serve, and returns what its Service is to be
     /// told.
     pub fn filter(&self, namespace: &str, plan: &mut Plan) -> BTreeSet<String> {
@@ -106,14 +130,14 @@ impl Guard {
 
     fn verdict(&self, namespace: &str, frontend: &Frontend) -> Verdict {
         let (address, reserved) = (&frontend.address, &self.reserved);
-        if !super::endpoints::may_serve(address) {
+        let is_loopback =
+            *address == NodePortAddresses::LOOPBACK && self.node_ports.contains(address);
+        if !is_loopback && !super::endpoints::may_serve(address) {
             return Verdict::Refuse(
                 "it is a loopback, link-local, multicast or unspecified address",
             );
         }
-        if reserved.ranges.iter().any(|range| range.contains(address))
-            || self.nodes.has_pods_at(*address)
-        {
+        if self.is_in_cluster(address) {
             return Verdict::Refuse(
                 "the address lies in the range of the cluster's Services or pods",
             );
@@ -131,7 +155,7 @@ impl Guard {
         {
             return Verdict::Serve;
         }
-        if !self.local.contains(address) && !reserved.own.contains(address) {
+        if !is_loopback && !self.local.contains(address) && !reserved.own.contains(address) {
             return if is_of_machine {
                 Verdict::LeaveToOwner
             } else {

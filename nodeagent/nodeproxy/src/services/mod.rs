@@ -12,6 +12,7 @@ mod frontend;
 mod guard;
 mod health_checks;
 mod host_ports;
+pub mod loopback;
 mod metrics;
 mod nodes;
 mod planner;

@@ -23,8 +23,11 @@ const AFFINITY_SECONDS: u32 = 10800;
 #[derive(Clone, Debug, Default)]
 pub struct Node {
     pub locality: Locality,
-    /// Where node ports are.
+    /// The addresses of `--node-ip`.
     pub addresses: Vec<IpAddr>,
+    /// The machine's addresses within `--nodeport-addresses`, if that has ranges. They have the
+    /// node ports in place of `addresses`, and the load balancers that are at one of those.
+    pub selected: Option<Vec<IpAddr>>,
     /// Services at these addresses are served by the proxy itself.
     pub dns: Vec<IpAddr>,
     /// The external addresses in the node's status. A NAT may stand between these and `addresses`.
@@ -94,6 +97,11 @@ pub fn plan(service: &Service, slices: &[&EndpointSlice], node: &Node) -> Plan {
         // Packets for the public address arrive with the private one.
         balancer_ips.extend(&node.addresses);
     }
+    let is_here = |address: &IpAddr| node.addresses.contains(address);
+    if balancer_ips.iter().any(is_here) {
+        balancer_ips.extend(node.selected.iter().flatten());
+    }
+    let node_port_ips = node.selected.as_ref().unwrap_or(&node.addresses);
     let is_proxied = |slice: &&EndpointSlice| {
         slice
             .metadata
@@ -150,7 +158,7 @@ pub fn plan(service: &Service, slices: &[&EndpointSlice], node: &Node) -> Plan {
             balancer_ips
                 .iter()
                 .for_each(|address| add(*address, port.port, Kind::Balancer));
-            node.addresses
+            node_port_ips
                 .iter()
                 .for_each(|address| add(*address, node_port(port), Kind::NodePort));
         }

@@ -29,8 +29,9 @@ use super::host_ports::{self, Pod};
 use super::metrics::Latencies;
 use super::tables::{Tables, Work, were_changed};
 use super::virtual_ips::{self, VirtualIps};
-use super::{nodes, planner};
+use super::{loopback, nodes, planner};
 use crate::context::{API, Context, SERVICE, service_of};
+use crate::options::NodePortAddresses;
 
 /// Services of one batch at most. The others are served next, so nobody waits long for one of many.
 const BATCH: usize = 1000;
@@ -65,7 +66,12 @@ pub async fn run(context: Context) -> Result<(), BoxError> {
     if !synced {
         return Ok(());
     }
-    let tables = Tables::open(context.options.cluster_cidr.clone())?;
+    let mut tables = Tables::open(context.options.cluster_cidr.clone())?;
+    let selection = &context.options.nodeport_addresses;
+    // An import of 0.7.0, or an earlier value of the flag, may have left the setting on.
+    if selection.contains(&NodePortAddresses::LOOPBACK) || loopback::is_routed() {
+        tables.route_loopback();
+    }
     let (client, acknowledger) = (context.client.clone(), Acknowledger::default());
     let proxy = Proxy {
         port: tables.port()?,
@@ -167,6 +173,11 @@ impl Proxy {
                     self.queue_all();
                 }
                 self.exposure.reserve(reserved);
+            }
+            let selected = self.exposure.selected_addresses().await;
+            if selected != self.node.selected {
+                self.node.selected = selected;
+                self.queue_all();
             }
             if self.retry.is_none() {
                 self.write().await?;
@@ -389,6 +400,8 @@ impl Proxy {
     /// What has changed for the Services that are next. Returns the frontends.
     async fn plan(&mut self, services: usize) -> Vec<Frontend> {
         let mut changed = Vec::new();
+        let mut own = self.exposure.own_addresses().clone();
+        own.extend(self.node.selected.iter().flatten());
         for _ in 0..services {
             let Some(key) = self.waiting.pop_first() else {
                 break;
@@ -416,7 +429,7 @@ impl Proxy {
             let had: BTreeSet<Frontend> = self.claims.owned(&key).copied().collect();
             let wanted = service
                 .as_ref()
-                .map(|it| Wanted::of(it, plan, &self.pools, self.exposure.own_addresses()));
+                .map(|it| Wanted::of(it, plan, &self.pools, &own));
             changed.extend(self.claims.set(&key, wanted.unwrap_or_default()));
             // Services that have lost a frontend to this one must be told.
             for gained in self

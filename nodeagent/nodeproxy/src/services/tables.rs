@@ -61,6 +61,11 @@ impl Tables {
             .for_each(|kernel| kernel.set_ranges(ranges));
     }
 
+    /// Lets frontends at 127.0.0.1 reach pods, from the next [`Work::All`] on.
+    pub fn route_loopback(&mut self) {
+        self.kernels.iter_mut().for_each(Kernel::guard_loopback);
+    }
+
     /// Catches up with a bridge that has appeared or changed since the last [`Tables::apply`].
     pub fn follow_bridge(&mut self) {
         self.same_bridge.ensure(&mut self.connection);

@@ -265,3 +265,28 @@ fn source_ranges_guard_the_balancers_address_only() {
         Some("172.30.0.0/16 192.0.2.7/32".to_owned())
     );
 }
+
+#[test]
+fn selected_addresses_have_the_node_ports_and_only_this_nodes_load_balancers() {
+    let selected = Some(vec![[127, 0, 0, 1].into(), [192, 0, 2, 7].into()]);
+    let node = Node { selected, ..node() };
+    let frontends = |balancer: &str| {
+        let spec = json!({"type": "LoadBalancer", "clusterIP": "10.96.0.1", "ports": [{"port": 80, "nodePort": 30080}]});
+        let service =
+            json!({"spec": spec, "status": {"loadBalancer": {"ingress": [{"ip": balancer}]}}});
+        let plan = plan(
+            &serde_json::from_value(service).expect("a Service"),
+            &[],
+            &node,
+        );
+        Vec::from_iter(plan.routes.keys().map(|it| it.socket().to_string())).join(" ")
+    };
+    assert_eq!(
+        frontends("172.30.0.2"),
+        "10.96.0.1:80 127.0.0.1:80 127.0.0.1:30080 172.30.0.2:80 192.0.2.7:80 192.0.2.7:30080"
+    );
+    assert_eq!(
+        frontends("172.30.0.3"),
+        "10.96.0.1:80 127.0.0.1:30080 172.30.0.3:80 192.0.2.7:30080"
+    );
+}

@@ -11,6 +11,7 @@ use super::entries::{Content, element, read_affinity};
 use super::installed::{Changes, Found, Installed};
 use super::layout::{Layout, Map};
 use crate::services::frontend::{Frontend, Route};
+use crate::services::loopback;
 
 /// Tries to remove clients of `affinity`, whose time may end in between.
 const ATTEMPTS: usize = 10;
@@ -52,6 +53,13 @@ impl Kernel {
             self.layout.ranges = ours;
             self.installed = None;
         }
+    }
+
+    /// Adds the rules that guard IPv4's loopback addresses, with the next
+    /// [`synchronize`](Self::synchronize).
+    pub fn guard_loopback(&mut self) {
+        self.layout.guards_loopback = self.version() == IpVersion::V4;
+        self.installed = None;
     }
 
     /// Makes the table serve these and nothing else, whatever it holds.
@@ -104,6 +112,9 @@ impl Kernel {
             }
             written => written?,
         };
+        if layout.guards_loopback {
+            loopback::set_routed(true)?;
+        }
         self.installed = Some(installed);
         self.forget_clients(connection)
     }

@@ -32,6 +32,7 @@ use super::chains::Choice;
 use super::tallies::{self, NO_ENDPOINT};
 use crate::policies::GATEWAY_MARK;
 use crate::services::frontend::Protocol;
+use crate::services::loopback;
 
 /// The name of the proxy's Service tables in all families.
 pub const NAME: &str = "keelson-services";
@@ -83,6 +84,7 @@ pub struct Layout {
     pods: Option<IpNet>,
     /// Where Services have their addresses. What is for none of them goes nowhere.
     pub ranges: Vec<IpNet>,
+    pub guards_loopback: bool,
 }
 
 impl Layout {
@@ -115,6 +117,7 @@ impl Layout {
             sets: Map::ALL.map(set).to_vec(),
             pods,
             ranges: Vec::new(),
+            guards_loopback: false,
         }
     }
 
@@ -172,6 +175,10 @@ impl Layout {
         ];
         for (chain, rules) in &chains {
             self.add_chain(batch, chain, rules);
+        }
+        if self.guards_loopback {
+            let chain = Chain::filter("loopback", Hook::Prerouting, priority::RAW);
+            self.add_chain(batch, &chain, &loopback::rules());
         }
     }
 
