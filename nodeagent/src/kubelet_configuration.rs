@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
+use keelson_kubelet_config::{Translation, translate};
 use serde_json::Value;
 
 #[derive(Debug, thiserror::Error)]
@@ -17,89 +18,20 @@ pub enum Error {
     },
     #[error("the configuration file {path} is not YAML: {reason}")]
     Form { path: PathBuf, reason: String },
-    #[error("the KubeletConfiguration {path} has a duration in {field} that is none: {value}")]
+    #[error("the KubeletConfiguration {path} has {source}")]
     Duration {
         path: PathBuf,
-        field: String,
-        value: String,
+        source: keelson_kubelet_config::InvalidDuration,
     },
 }
-
-/// A field and the flag that it means.
-const FIELDS: &[(&str, &str)] = &[
-    ("address", "address"),
-    ("allowedUnsafeSysctls", "allowed-unsafe-sysctls"),
-    ("cgroupRoot", "cgroup-root"),
-    ("clusterDNS", "cluster-dns"),
-    ("clusterDomain", "cluster-domain"),
-    ("containerLogMaxFiles", "container-log-max-files"),
-    ("containerLogMaxSize", "container-log-max-size"),
-    ("containerRuntimeEndpoint", "container-runtime-endpoint"),
-    ("cpuManagerPolicy", "cpu-manager-policy"),
-    ("enforceNodeAllocatable", "enforce-node-allocatable"),
-    ("evictionMaxPodGracePeriod", "eviction-max-pod-grace-period"),
-    (
-        "evictionPressureTransitionPeriod",
-        "eviction-pressure-transition-period",
-    ),
-    ("evictionSoftGracePeriod", "eviction-soft-grace-period"),
-    ("healthzBindAddress", "healthz-bind-address"),
-    ("healthzPort", "healthz-port"),
-    ("imageGCHighThresholdPercent", "image-gc-high-threshold"),
-    ("imageGCLowThresholdPercent", "image-gc-low-threshold"),
-    ("imageMinimumGCAge", "minimum-image-ttl-duration"),
-    ("kubeReserved", "kube-reserved"),
-    ("maxParallelImagePulls", "max-parallel-image-pulls"),
-    ("maxPods", "max-pods"),
-    ("podLogsDir", "pod-logs-dir"),
-    ("podPidsLimit", "pod-max-pids"),
-    ("port", "port"),
-    ("providerID", "provider-id"),
-    ("reservedSystemCPUs", "reserved-cpus"),
-    ("resolvConf", "resolv-conf"),
-    ("seccompDefault", "seccomp-default"),
-    ("shutdownGracePeriod", "shutdown-grace-period"),
-    (
-        "shutdownGracePeriodCriticalPods",
-        "shutdown-grace-period-critical-pods",
-    ),
-    ("singleProcessOOMKill", "single-process-oom-kill"),
-    ("staticPodPath", "pod-manifest-path"),
-    ("systemReserved", "system-reserved"),
-    ("tlsCertFile", "tls-cert-file"),
-    ("tlsPrivateKeyFile", "tls-private-key-file"),
-];
-
-/// Fields that ask for what this agent does in any case, or for nothing that anybody would miss.
-const MET: &[&str] = &[
-    "authorization",
-    "cgroupDriver",
-    "contentType",
-    "cpuManagerReconcilePeriod",
-    "eventBurst",
-    "eventRecordQPS",
-    "failSwapOn",
-    "fileCheckFrequency",
-    "httpCheckFrequency",
-    "kubeAPIBurst",
-    "kubeAPIQPS",
-    "logging",
-    "makeIPTablesUtilChains",
-    "nodeStatusReportFrequency",
-    "registryBurst",
-    "registryPullQPS",
-    "rotateCertificates",
-    "runtimeRequestTimeout",
-    "serializeImagePulls",
-    "streamingConnectionIdleTimeout",
-    "syncFrequency",
-    "volumeStatsAggPeriod",
-];
 
 /// The arguments with a KubeletConfiguration's fields instead of its `--config`; other arguments,
 /// and configuration files of flag names, are left as they are. `warn` is told of each field that
 /// changes nothing here: such a file was written for upstream's agent, and never stops this one.
-pub fn expand(arguments: Vec<OsString>, warn: impl FnMut(String)) -> Result<Vec<OsString>, Error> {
+pub fn expand(
+    arguments: Vec<OsString>,
+    mut warn: impl FnMut(String),
+) -> Result<Vec<OsString>, Error> {
     let (mut document, mut rest, mut source) = (Value::Null, arguments, PathBuf::new());
     if let Some((path, others)) = take("--config", &rest) {
         let found = read(&path)?;
@@ -121,7 +53,17 @@ pub fn expand(arguments: Vec<OsString>, warn: impl FnMut(String)) -> Result<Vec<
         }
         source = directory;
     }
-    let mut flags = flags(&source, &document, warn)?;
+    let Translation { mut flags, unknown } =
+        translate(&document).map_err(|error| Error::Duration {
+            path: source.clone(),
+            source: error,
+        })?;
+    for field in unknown {
+        let path = source.display();
+        warn(format!(
+            "{path}: the field {field} has no effect on this agent"
+        ));
+    }
     // Lists would be joined otherwise.
     flags.retain(|flag| take(flag.split('=').next().unwrap_or_default(), &rest).is_none());
     let mut rest = rest.into_iter();
@@ -172,118 +114,6 @@ fn take(flag: &str, arguments: &[OsString]) -> Option<(PathBuf, Vec<OsString>)> 
         }
     }
     Some((path?, rest))
-}
-
-fn flags(
-    path: &Path,
-    document: &Value,
-    mut warn: impl FnMut(String),
-) -> Result<Vec<String>, Error> {
-    let mut flags = Vec::new();
-    // Here an empty list is a choice: upstream's way to enforce nothing.
-    if document["enforceNodeAllocatable"]
-        .as_array()
-        .is_some_and(Vec::is_empty)
-    {
-        flags.push("--enforce-node-allocatable=none".to_owned());
-    }
-    let said = document
-        .as_object()
-        .into_iter()
-        .flatten()
-        .filter(|(_, value)| !is_unset(value));
-    for (field, value) in said {
-        match field.as_str() {
-            "apiVersion" | "kind" => {}
-            "authentication" => {
-                if let Some(file) = value.pointer("/x509/clientCAFile").and_then(Value::as_str) {
-                    flags.push(format!("--client-ca-file={file}"));
-                }
-            }
-            "evictionHard" => flags.push(format!("--eviction-hard={}", pairs(value, "<"))),
-            "evictionSoft" => flags.push(format!("--eviction-soft={}", pairs(value, "<"))),
-            "memorySwap"
-                if matches!(
-                    value["swapBehavior"].as_str(),
-                    Some("NoSwap" | "LimitedSwap")
-                ) =>
-            {
-                flags.push(format!("--swap-behavior={}", text(&value["swapBehavior"])));
-            }
-            "registerWithTaints" => {
-                let taints = value.as_array().into_iter().flatten().map(|taint| {
-                    let part = |name: &str| {
-                        taint
-                            .get(name)
-                            .and_then(Value::as_str)
-                            .unwrap_or_default()
-                            .to_owned()
-                    };
-                    format!("{}={}:{}", part("key"), part("value"), part("effect"))
-                });
-                flags.push(format!(
-                    "--register-with-taints={}",
-                    taints.collect::<Vec<_>>().join(",")
-                ));
-            }
-            "nodeStatusUpdateFrequency" => {
-                let seconds = value
-                    .as_str()
-                    .and_then(seconds)
-                    .ok_or_else(|| Error::Duration {
-                        path: path.to_owned(),
-                        field: field.clone(),
-                        value: text(value),
-                    })?;
-                flags.push(format!("--node-status-update-frequency={seconds}"));
-            }
-            "cgroupsPerQOS" | "enableControllerAttachDetach" | "enableServer" | "registerNode"
-                if value == true => {}
-            known if MET.contains(&known) => {}
-            known => match FIELDS.iter().find(|(name, _)| *name == known) {
-                Some((_, flag)) => flags.push(format!("--{flag}={}", text(value))),
-                None => warn(format!(
-                    "{}: the field {known} has no effect on this agent",
-                    path.display()
-                )),
-            },
-        }
-    }
-    Ok(flags)
-}
-
-/// Tools write all fields, with empty ones for what they leave to the agent.
-fn is_unset(value: &Value) -> bool {
-    match value {
-        Value::Null => true,
-        Value::String(text) => text.is_empty() || text == "0s",
-        Value::Array(items) => items.is_empty(),
-        Value::Object(fields) => fields.values().all(is_unset),
-        _ => false,
-    }
-}
-
-/// Whole seconds of a duration as Go writes it: `10s`, `1m30s`, `1h`.
-pub fn seconds(text: &str) -> Option<u64> {
-    let duration = keelson_formats::durations::parse(text).ok()?;
-    Some(duration.as_secs()).filter(|seconds| *seconds > 0 && duration.subsec_nanos() == 0)
-}
-
-fn text(value: &Value) -> String {
-    match value {
-        Value::String(text) => text.clone(),
-        Value::Array(values) => values.iter().map(text).collect::<Vec<_>>().join(","),
-        Value::Object(_) => pairs(value, "="),
-        other => other.to_string(),
-    }
-}
-
-fn pairs(value: &Value, sign: &str) -> String {
-    let pairs = value.as_object().into_iter().flatten();
-    pairs
-        .map(|(name, value)| format!("{name}{sign}{}", text(value)))
-        .collect::<Vec<_>>()
-        .join(",")
 }
 
 #[cfg(test)]
@@ -413,20 +243,6 @@ volumeStatsAggPeriod: 0s
                 "--cluster-dns=10.96.0.10"
             ]
         );
-    }
-
-    #[test]
-    fn durations_are_those_of_go() {
-        for (text, want) in [
-            ("10s", Some(10)),
-            ("1m30s", Some(90)),
-            ("1h", Some(3600)),
-            ("0s", None),
-            ("10ms", None),
-            ("x", None),
-        ] {
-            assert_eq!(seconds(text), want, "{text}");
-        }
     }
 
     #[test]

@@ -23,7 +23,6 @@ use nodeagent_runtime::{self as runtime, Registries};
 
 use super::error::Error;
 use crate::images::collector;
-use crate::kubelet_configuration;
 use crate::node::capacity::{self, Resources};
 use crate::node::object::{self, Description};
 use crate::node::{addresses, cni_config, info};
@@ -276,7 +275,7 @@ pub fn parse_duration(flag: &str, text: &str) -> Result<Duration, Error> {
     let seconds = if text == "0s" {
         Some(0)
     } else {
-        kubelet_configuration::seconds(text)
+        keelson_kubelet_config::seconds(text)
     };
     seconds
         .map(Duration::from_secs)

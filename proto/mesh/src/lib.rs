@@ -22,6 +22,9 @@ pub const PROCESS: &str = "tunnel";
 pub const DEVICE: &str = "keelson-wg";
 /// The device of the unencrypted tunnel.
 pub const VXLAN_DEVICE: &str = "keelson-vxlan";
+/// With the value `always` on either of two nodes, they use VXLAN also on a shared link. That is
+/// for a link that drops packets from addresses which it has not given out, as those of clouds do.
+pub const TUNNEL_LABEL: &str = "keelson.dev/tunnel";
 /// The prefix of the network links to a node's NFS servers. Each link has an address of the pod
 /// network, and is not on the pods' bridge.
 pub const SERVER_LINKS: &str = "keelson-s";

@@ -52,7 +52,7 @@ write_k3s_server_files() {
     done
     openssl genrsa -traditional -out "$tls/service.key" 2048
     issue "$tls/serving-kube-apiserver" server-ca /CN=kube-apiserver \
-        "$(printf 'DNS:%s,' kubernetes{,.default{,.svc{,.cluster.local}}} localhost alpha cluster.test)IP:127.0.0.1,IP:10.43.0.1,IP:$(address alpha)"
+        "$(printf 'DNS:%s,' kubernetes{,.default{,.svc{,.cluster.local}}} localhost alpha cluster.test)$(printf 'IP:%s,' 127.0.0.1 198.18.0.{11,12,13,100})IP:10.43.0.1"
     issue "$tls/client-kube-apiserver" client-ca /O=system:masters/CN=system:apiserver
     issue "$tls/client-auth-proxy" request-header-ca /CN=system:auth-proxy
     issue "$tls/client-admin" client-ca /O=system:masters/CN=system:admin
@@ -126,4 +126,31 @@ add_k3s_agent() {
     start_k3s_node beta k3s-agent "$(address alpha)" 10.42.1.0/24 agent --server "https://$(address alpha):6443"
     add_file_server remote beta
     await_workloads
+}
+
+# Takes k3s's arguments, and starts three servers with an etcd quorum. The unit of beta has another name.
+start_three_k3s_servers() {
+    local machine started=() number=0 members=alpha=http://198.18.0.11:2380,beta=http://198.18.0.12:2380,gamma=http://198.18.0.13:2380
+    local -A units=([alpha]=k3s [beta]=k3s-node [gamma]=k3s)
+    build_workload_images docker.io/rancher/mirrored-pause:3.6,docker.io/rancher/mirrored-library-traefik:3.5.1,docker.io/rancher/klipper-lb:v0.4.13,images.test/kube-vip:1
+    rm "$TMPDIR/images/postgres.tar"
+    boot alpha
+    write_k3s_server_files
+    put alpha /var/lib/rancher/k3s/server/db/members <<<$members
+    for machine in beta gamma; do
+        boot $machine
+        cp -a "$TMPDIR/alpha/var/lib/rancher" "$TMPDIR/$machine/var/lib"
+        put $machine /etc/rancher/k3s/k3s.yaml <"$kubeconfig"
+    done
+    say "Starting three servers"
+    for machine in alpha beta gamma; do
+        start_k3s_node $machine "${units[$machine]}" 127.0.0.1 10.42.$number.0/24 server "$@" &&
+            kubectl patch node $machine --patch "spec: {podCIDR: 10.42.$number.0/24}" >/dev/null &
+        number=$((number + 1))
+        started+=($!)
+    done
+    for machine in "${started[@]}"; do
+        wait "$machine"
+    done
+    kubectl label nodes --all node-role.kubernetes.io/control-plane=true >/dev/null
 }

@@ -58,6 +58,8 @@ confirm_and_uninstall() {
 check_restarted_container() {
     local restarts=(kubectl get pods -l app=files -o 'jsonpath={.items[0].status.containerStatuses[0].restartCount}') before
     before=$("${restarts[@]}")
+    # k3s-killall.sh does this to the volumes that it finds.
+    on alpha sh -c 'findmnt -rno TARGET | grep "^/var/lib/keelson/.*~projected/" | while read -r it; do umount "$it" && rm -r "$it"; done'
     # The exec may end with the container.
     kubectl exec deployment/files -- kill 1 || true
     eventually "the container has restarted" prints $((before + 1)) "${restarts[@]}"

@@ -53,7 +53,7 @@ provision() {
 add_file_server() {
     NAME=$1 render file-server | apply
     provision "$1" hostPath "$2"
-    on "$2" sh -c "cd $storage/*_shop_$1 && echo $1 >index.html"
+    on "$2" sh -c "cd $storage/*_shop_$1 && echo $1 >index.html && install -m 600 /dev/null private"
 }
 
 # Adds a CustomResourceDefinition with its webhooks, and a Widget that has a status and owns a Secret.

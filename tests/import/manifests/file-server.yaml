@@ -12,6 +12,7 @@ spec:
     metadata: {labels: {app: "${NAME}"}}
     spec:
       serviceAccountName: reader
+      securityContext: {fsGroup: 2000}
       containers:
         - name: files
           image: images.test/busybox:1

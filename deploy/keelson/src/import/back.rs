@@ -1,19 +1,20 @@
 //! Ends an import: goes back to the old cluster, or gives up the way back.
 
+use k8s_openapi::api::core::v1::Node;
 use keelson_client::annotation;
 use keelson_client::nodes::is_ready;
 use keelson_formats::terminal::quoted;
+use keelson_machine::api;
 use keelson_machine::cluster::{Layout, Mark};
-use keelson_machine::{api, processes};
 use keelson_objects::meta;
 use keelson_terminal::{Error, Progress, Result, output, say};
 use serde_json::{Value, json};
 
-use super::directories::Volume;
+use super::directories::{Reserve, Volume};
 use super::object::text;
 use super::plan::nodes;
 use super::record::{Phase, Record};
-use super::{directories, machine, source};
+use super::{comparison, directories, freeze, machine, settings, source};
 use crate::down;
 
 /// On the first server's Node: the old cluster is given up.
@@ -51,8 +52,10 @@ pub async fn go_back(layout: &Layout, mut record: Record, grace: u32) -> Result<
     let Some(old) = &record.old else {
         return Ok(());
     };
-    if !record.cordoned.is_empty() {
-        say!("The old cluster may need its other servers to start. Type this command on them now.");
+    if record.server.is_none() {
+        say!(
+            "If the old cluster has other servers, it needs them to start. Type this command on them now."
+        );
     }
     let started = async {
         old.start()?;
@@ -61,12 +64,14 @@ pub async fn go_back(layout: &Layout, mut record: Record, grace: u32) -> Result<
         }
         let api = source::connect(&old.admin_kubeconfig()).await?;
         source::wait_until_served(&api).await?;
-        source::set_unschedulable(&api, &record.cordoned, false).await
+        freeze::thaw(&api).await?;
+        source::uncordon(&api, &record.cordoned).await
     };
     let remedy = |error: Error| {
-        error.hint(
-            "Keelson is gone and the volumes are back: check the old unit, and uncordon its nodes",
-        )
+        let thaw = freeze::THAW_COMMAND;
+        error.hint(format!(
+            "Keelson is gone and the volumes are back: check the old unit, and then type: {thaw}"
+        ))
     };
     progress
         .step(&format!("Starting {}", old.name()), started)
@@ -96,6 +101,11 @@ async fn is_server_still_keelson(record: &Record) -> bool {
         .is_ok_and(|version| text(&version, "/gitVersion").contains("keelson"))
 }
 
+fn is_confirmed(nodes: &[Node]) -> bool {
+    let mut all = nodes.iter();
+    all.any(|node| annotation(&node.metadata, CONFIRMED).is_some())
+}
+
 fn require_a_way_back(record: &Record) -> Result<()> {
     if record.old.as_ref().is_some_and(|old| !old.is_installed()) {
         return Err(
@@ -116,7 +126,7 @@ fn require_a_way_back(record: &Record) -> Result<()> {
             .volumes
             .iter()
             .map(|volume| (&*volume.new, &*volume.old)),
-        0,
+        Reserve::default(),
     )?;
     match record
         .volumes
@@ -142,10 +152,7 @@ async fn leave(layout: &Layout, record: &Record) -> Result<()> {
         .await
         .unwrap_or_default();
     if record.server.is_some() {
-        if all
-            .iter()
-            .any(|node| annotation(&node.metadata, CONFIRMED).is_some())
-        {
+        if is_confirmed(&all) {
             return Err(Error::new(
                 "the first server has confirmed the import, so there is no cluster to go back to",
             )
@@ -194,21 +201,25 @@ fn set_other_volumes_aside(layout: &Layout, record: &Record) -> Result<()> {
     Ok(())
 }
 
-pub async fn confirm(layout: &Layout, mut record: Record) -> Result<()> {
-    if record.phase != Phase::Running || !processes::supervisor::is_running(layout) {
-        return Err(
-            Error::new("the import is not finished, or its cluster is stopped")
-                .hint("type `keelson import` again"),
-        );
-    }
+pub async fn confirm(layout: &Layout, mut record: Record, accepted: &[String]) -> Result<()> {
     if record.server.is_none() {
         let mark =
             |_: &Value| Some(json!({ "metadata": { "annotations": { CONFIRMED: "true" } } }));
         machine::patch_own_node(layout, &record.node, mark).await?;
+    } else if !comparison::is_waived(accepted)
+        && !is_confirmed(&api::nodes(&api::client(layout)?).await?)
+    {
+        return Err(
+            Error::new("the first server has not confirmed the import").hint(
+                "type `keelson import --confirm` there first, since it checks the whole cluster",
+            ),
+        );
     }
     if let Some(old) = record.old.as_ref().filter(|old| old.is_installed()) {
         old.disable()?;
-        let left = machine::left_behind(old, &record.volumes);
+        let mut left = machine::left_behind(old, &record.volumes);
+        let manifests = old.k3s.iter().flat_map(|it| settings::users_manifests(it));
+        left.extend(manifests.map(|path| path.display().to_string()));
         if left.is_empty() {
             say!(
                 "You can now remove {} from this machine: {}",

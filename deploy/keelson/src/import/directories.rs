@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 
 use keelson_files::Durable;
 use keelson_files::mounts::{self, Mount};
+use keelson_formats::quantity::Quantity;
 use keelson_machine::cluster::Layout;
 use keelson_machine::files;
 use keelson_machine::host::Table;
@@ -42,26 +43,51 @@ fn existing(path: &Path) -> &Path {
         .unwrap_or(path)
 }
 
-/// Returns the bytes that are available, and those in all, on the file system that has or would
-/// have this path.
-pub fn room(path: &Path) -> Result<(u64, u64)> {
-    let disk = nix::sys::statvfs::statvfs(existing(path))
-        .map_err(|error| Error::file("examine", path, error.into()))?;
-    Ok((
-        disk.blocks_available() * disk.fragment_size(),
-        disk.blocks() * disk.fragment_size(),
-    ))
-}
-
 /// Makes a directory's whole file system durable.
 pub fn sync_disk(path: &Path) -> Result<()> {
     let directory = std::fs::File::open(path).map_err(|error| Error::file("open", path, error))?;
     nix::unistd::syncfs(directory).map_err(|error| Error::file("sync", path, error.into()))
 }
 
+/// The room that has to stay free on a disk, because the node evicts pods below it.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct Reserve {
+    percent: f64,
+    bytes: u64,
+}
+
+impl Reserve {
+    /// Reads the agent's `--eviction-hard`, whose default is a tenth.
+    pub fn of(thresholds: Option<&str>) -> Self {
+        let mut reserve = Self::default();
+        for threshold in thresholds.unwrap_or("nodefs.available<10%").split(',') {
+            let Some((_, amount)) = threshold.split_once("fs.available<") else {
+                continue;
+            };
+            // As upstream, 100 % switches the threshold off.
+            let percent = amount.strip_suffix('%').and_then(|it| it.parse().ok());
+            reserve.percent = reserve
+                .percent
+                .max(percent.filter(|it| *it < 100.0).unwrap_or(0.0));
+            let bytes = amount.parse::<Quantity>().map_or(0, |it| it.value());
+            reserve.bytes = reserve.bytes.max(bytes.unsigned_abs());
+        }
+        reserve
+    }
+
+    /// Returns how many bytes may be written to the disk of a path.
+    pub fn room(self, path: &Path) -> Result<u64> {
+        let disk = nix::sys::statvfs::statvfs(existing(path))
+            .map_err(|error| Error::file("examine", path, error.into()))?;
+        let share = (disk.blocks() * disk.fragment_size()) as f64 * self.percent / 100.0;
+        let available = disk.blocks_available() * disk.fragment_size();
+        Ok(available.saturating_sub(self.bytes.max(share as u64)))
+    }
+}
+
 /// Checks that the directories can move, and reports what has to be copied. Drops the volumes that
 /// have no directory.
-pub fn check(volumes: &mut Vec<Volume>, report: &mut Report) -> Result<()> {
+pub fn check(volumes: &mut Vec<Volume>, reserve: Reserve, report: &mut Report) -> Result<()> {
     for Volume { name, old, .. } in volumes.extract_if(.., |volume| !volume.old.is_dir()) {
         report.problems.insert(format!(
             "The volume {name} has no directory at {}, so its pods will wait.",
@@ -79,8 +105,7 @@ pub fn check(volumes: &mut Vec<Volume>, report: &mut Report) -> Result<()> {
         ))
         .hint("stop its pods, and put its files into a plain directory at that path"));
     }
-    // With less than a tenth free, the node would evict its pods.
-    let to_copy = require_room(volumes.iter().map(|it| (&*it.old, &*it.new)), 10)?;
+    let to_copy = require_room(volumes.iter().map(|it| (&*it.old, &*it.new)), reserve)?;
     if to_copy > 0 {
         let size = output::size(to_copy);
         report
@@ -94,7 +119,7 @@ pub fn check(volumes: &mut Vec<Volume>, report: &mut Report) -> Result<()> {
 /// `spare_percent` of it stay free. Returns the bytes to copy.
 pub fn require_room<'a>(
     moves: impl Iterator<Item = (&'a Path, &'a Path)>,
-    spare_percent: u64,
+    reserve: Reserve,
 ) -> Result<u64> {
     let (mounts, mut by_disk) = (Table::read()?, HashMap::new());
     // A rename crosses neither a mount nor a subvolume.
@@ -119,8 +144,7 @@ pub fn require_room<'a>(
             .and_then(|size| size.parse::<u64>().ok());
         let sum = by_disk.entry(disk_of(to)).or_insert(0);
         *sum += size.ok_or_else(|| Error::new(format!("du cannot measure {}", from.display())))?;
-        let (available, whole) = room(to)?;
-        if *sum + whole / 100 * spare_percent > available {
+        if *sum > reserve.room(to)? {
             let (size, disk) = (
                 output::size(*sum),
                 existing(to.parent().unwrap_or(to)).display(),
@@ -345,7 +369,7 @@ mod tests {
                 "mkdir -p old new/v; mount -t tmpfs -o size=1m none old; head -c 2M /dev/urandom >new/v/f",
             );
             let [old, new] = ["old/v", "new/v"].map(|path| layout.root().join(path));
-            assert!(require_room([(&*new, &*old)].into_iter(), 0).is_err());
+            assert!(require_room([(&*new, &*old)].into_iter(), Reserve::default()).is_err());
             assert!(move_tree(&new, &old).is_err());
             shell("[ -z \"$(ls -A old)\" -a -s new/v/f ]");
         });
@@ -363,7 +387,14 @@ mod tests {
             };
             assert!(adopt(&volume).is_err_and(|error| error.to_string().contains("both")));
             shell("rmdir new/v; mount -t tmpfs none old/v");
-            assert!(check(&mut vec![volume], &mut Report::default()).is_err());
+            assert!(
+                check(
+                    &mut vec![volume],
+                    Reserve::default(),
+                    &mut Report::default()
+                )
+                .is_err()
+            );
         });
     }
 }

@@ -8,21 +8,24 @@ use keelson_terminal::{Error, Progress, Result};
 use keelson_volumes::storage::directories::NODE;
 use serde_json::Value;
 
+use super::directories::Reserve;
 use super::old::Old;
 use super::plan::{nodes, volumes};
 use super::record::{Phase, Record};
 use super::report::Report;
 use super::settings::Settings;
-use super::{Options, directories, machine, source};
+use super::survey::Surveyor;
+use super::{Options, directories, images, machine, source};
 use crate::{Action, join};
 
+/// Returns the record of a machine that now runs Keelson, or `None` after a dry run.
 pub async fn follow(
     layout: &Layout,
     options: &Options,
     server: &str,
     token: &Token,
     earlier: Option<Record>,
-) -> Result<()> {
+) -> Result<Option<Record>> {
     let (token, mut progress) = (token.to_string(), Progress::unnumbered());
     let join_options = |record: &Record| {
         let action = machine::parse(layout, record, &["join", server, "--token", &token])?;
@@ -34,8 +37,8 @@ pub async fn follow(
     let mut record = match earlier.filter(|record| record.phase > Phase::Preparing) {
         Some(record) => record,
         None => {
-            let Some((record, old)) = prepare(layout, options, server).await? else {
-                return Ok(());
+            let Some((record, reserve)) = prepare(layout, options, server).await? else {
+                return Ok(None);
             };
             progress
                 .step(
@@ -43,7 +46,14 @@ pub async fn follow(
                     join::try_token(&join_options(&record)?, &record.node),
                 )
                 .await?;
-            machine::copy_images(layout, &record, &old, &mut progress).await?;
+            machine::copy_images(
+                layout,
+                &record,
+                reserve,
+                &options.accept_loss,
+                &mut progress,
+            )
+            .await?;
             record
         }
     };
@@ -59,8 +69,31 @@ pub async fn follow(
     Mark::Importing.clear(layout)?;
     join::join(layout, join_options(&record)?).await?;
     machine::patch_own_node(layout, &record.node, nodes::release).await?;
-    machine::say_next_steps();
-    Ok(())
+    Ok(Some(record))
+}
+
+/// Reports on the settings and files of a machine that will follow, while the old cluster is whole.
+pub async fn preview(layout: &Layout, options: &Options, old: &Old) -> Result<()> {
+    let (binaries, node) = (machine::check(layout)?, old.node()?);
+    let api = source::connect(&old.kubelet_kubeconfig()).await?;
+    let own: Value = api.get(&format!("/api/v1/nodes/{node}")).await?;
+    let summary = format!(
+        "The node {node} follows after a server has been imported. Its volumes are checked then."
+    );
+    let mut report = Report {
+        summary: vec![summary],
+        ..Report::default()
+    };
+    let settings = Settings::of_machine(layout, &binaries, Some(old), &own, &[], &mut report)?;
+    old.require_stoppable()?;
+    images::check(
+        layout,
+        &old.containerd_socket(),
+        settings.reserve(),
+        &mut report,
+    )?;
+    report.kept.push(settings.summary());
+    options.approve(&report).map(drop)
 }
 
 /// Reports, and writes the settings. Returns `None` after a dry run.
@@ -68,7 +101,7 @@ async fn prepare(
     layout: &Layout,
     options: &Options,
     server: &str,
-) -> Result<Option<(Record, Old)>> {
+) -> Result<Option<(Record, Reserve)>> {
     let binaries = machine::check(layout)?;
     let old = Old::find(layout, options.k3s_data_dir.as_deref())?;
     let (node, api) = (old.node()?, source::connect_as_kubelet(&old, server).await?);
@@ -114,7 +147,7 @@ async fn prepare(
         ..Report::default()
     };
     let settings = Settings::of_machine(layout, &binaries, Some(&old), &own, &[], &mut report)?;
-    machine::inspect(&old, &mut volumes, &mut report)?;
+    machine::inspect(layout, &old, &mut volumes, settings.reserve(), &mut report)?;
     report.kept.extend([
         format!("{} local volume(s)", volumes.len()),
         settings.summary(),
@@ -122,8 +155,16 @@ async fn prepare(
     if !options.approve(&report)? {
         return Ok(None);
     }
+    let surveyor = Surveyor {
+        old: &old,
+        api: &api,
+        node: &node,
+        is_follower: true,
+    };
+    let checks = surveyor.record(settings.domain(), |_| true).await?;
     let mut record = Record {
-        old: Some(old.clone()),
+        old: Some(old),
+        checks,
         node,
         server: Some(server.to_owned()),
         volumes,
@@ -131,7 +172,7 @@ async fn prepare(
     };
     machine::reserve_ports(layout)?;
     machine::begin(layout, &mut record, &settings)?;
-    Ok(Some((record, old)))
+    Ok(Some((record, settings.reserve())))
 }
 
 /// Reports, in the old kubelet's place, the end of the pods that must not restart.

@@ -1,23 +1,30 @@
 //! Copies the old containerd's images into Keelson's while the old cluster still serves. An image
-//! that is left out gets pulled.
+//! that is left out gets pulled, which may fail, so one that is in use counts as a loss.
 
 use std::collections::{BTreeMap, HashSet};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use keelson_formats::quantity::Quantity;
 use keelson_machine::cluster::{Cluster, Layout};
 use keelson_machine::plan::containerd;
 use keelson_machine::{files, host, plan, processes};
-use keelson_terminal::{Error, Result, retry};
+use keelson_terminal::{Error, Result, output, retry};
 
-use super::directories::{room, sync_disk};
+use super::directories::{Reserve, sync_disk};
 use super::old::run;
+use super::report::Report;
 
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(50);
 /// Neither the kubelet nor the agent collects an image with this label.
 const PINNED: &str = "io.cri-containerd.pinned=pinned";
+
+/// The name of the loss of images that are in use.
+pub const LOSS: &str = "images";
+/// An estimate of what an image takes with its unpacked layers, in times its packed size.
+const UNPACKED: u64 = 4;
 
 /// How the names begin that no pod will ask for: the IDs under which the CRI also lists each image,
 /// and the old control plane's.
@@ -35,6 +42,21 @@ struct Image {
     names: Vec<String>,
     is_pinned: bool,
     is_used: bool,
+    /// The packed size in bytes.
+    size: u64,
+}
+
+impl Image {
+    /// Returns about how many bytes the copy takes. Only an image in use is unpacked.
+    fn room(&self) -> u64 {
+        self.size * if self.is_used { UNPACKED } else { 1 }
+    }
+}
+
+/// An image that was not copied.
+pub struct Failure {
+    pub is_used: bool,
+    pub text: String,
 }
 
 fn ctr_arguments(socket: &Path, words: &[&str]) -> Vec<String> {
@@ -62,10 +84,15 @@ fn parse(images: &str, containers: &str) -> Vec<Image> {
         .collect();
     let mut by_digest: BTreeMap<&str, Image> = BTreeMap::new();
     for line in images.lines().skip(1) {
-        let [name, _, digest, ..] = line.split_whitespace().collect::<Vec<_>>()[..] else {
+        let [name, _, digest, number, unit, ..] = line.split_whitespace().collect::<Vec<_>>()[..]
+        else {
             continue;
         };
         let image = by_digest.entry(digest).or_default();
+        // The column reads `1.5 MiB`, or `SIZE/WHOLE` for an image that lacks layers.
+        let unit = unit.split('B').next().unwrap_or_default();
+        let size = format!("{number}{unit}").parse::<Quantity>();
+        image.size = size.map_or(0, |size| size.value().unsigned_abs());
         image.is_used |= used.contains(name);
         image.is_pinned |= line.contains(PINNED);
         image.names.extend(
@@ -81,13 +108,55 @@ fn parse(images: &str, containers: &str) -> Vec<Image> {
     all
 }
 
-/// Returns a sentence for each image that could not be copied. `cluster` need not be stored yet.
-pub async fn copy_all(layout: &Layout, cluster: &Cluster, from: &Path) -> Result<Vec<String>> {
-    let listed = ctr(from, &["images", "list"])
-        .and_then(|images| Ok(parse(&images, &ctr(from, &["containers", "list"])?)));
-    let images = match listed {
+fn list(socket: &Path) -> Result<Vec<Image>> {
+    let images = ctr(socket, &["images", "list"])?;
+    Ok(parse(&images, &ctr(socket, &["containers", "list"])?))
+}
+
+/// Reports whether the images can be copied.
+pub fn check(layout: &Layout, from: &Path, reserve: Reserve, report: &mut Report) -> Result<()> {
+    let images = match list(from) {
         Ok(images) => images,
-        Err(error) => return Ok(vec![format!("All images will be pulled again: {error}")]),
+        Err(error) => {
+            let error = error.without_hint();
+            report.lose(LOSS, format!("All images are pulled again, because the old containerd does not respond: {error}."));
+            return Ok(());
+        }
+    };
+    let sum = |only_used: bool| {
+        let counted = images.iter().filter(|image| image.is_used || !only_used);
+        counted.map(Image::room).sum::<u64>()
+    };
+    let room = reserve.room(&layout.state())?;
+    if sum(true) > room {
+        let (needed, room) = (output::size(sum(true)), output::size(room));
+        report.lose(LOSS, format!("The images in use need about {needed}, and the disk has {room} until pods are evicted. Make room."));
+    } else if sum(false) > room {
+        report
+            .kept
+            .push("The images in use. The disk lacks room for all others".to_owned());
+    } else {
+        report.kept.push("This machine's images".to_owned());
+    }
+    Ok(())
+}
+
+/// Returns the images that could not be copied. `cluster` need not be stored yet.
+pub async fn copy_all(
+    layout: &Layout,
+    cluster: &Cluster,
+    from: &Path,
+    reserve: Reserve,
+) -> Result<Vec<Failure>> {
+    let images = match list(from) {
+        Ok(images) => images,
+        Err(error) => {
+            let text = format!("all images: {error}");
+            return Ok(vec![Failure {
+                is_used: true,
+                text,
+            }]);
+        }
     };
     let node = cluster.machine_name();
     let (to, root) = (
@@ -104,10 +173,16 @@ pub async fn copy_all(layout: &Layout, cluster: &Cluster, from: &Path) -> Result
     })
     .await;
     let copy_one = |image: &Image| {
-        let copied = require_room(&root).and_then(|()| copy(image, from, &to));
-        copied
-            .err()
-            .map(|error| format!("{} will be pulled again: {error}", image.names[0]))
+        let copied = reserve
+            .room(&root)
+            .and_then(|room| match image.room() <= room {
+                true => copy(image, from, &to),
+                false => Err(Error::new("the disk has no room")),
+            });
+        copied.err().map(|error| Failure {
+            is_used: image.is_used,
+            text: format!("{}: {error}", image.names[0]),
+        })
     };
     let failures = started.map(|_| images.iter().filter_map(copy_one).collect());
     processes::end_process(layout, daemon).await;
@@ -117,16 +192,6 @@ pub async fn copy_all(layout: &Layout, cluster: &Cluster, from: &Path) -> Result
         Error::tried("start containerd", error)
             .hint(format!("check {}", layout.log(&daemon.name).display()))
     })
-}
-
-/// A kubelet begins to delete images when 15 % of the disk are free, and to evict pods soon after.
-fn require_room(root: &Path) -> Result<()> {
-    let (available, whole) = room(root)?;
-    if available < whole / 5 {
-        Err(Error::new("less than a fifth of the disk is free"))
-    } else {
-        Ok(())
-    }
 }
 
 fn copy(image: &Image, from: &Path, to: &Path) -> Result<()> {
@@ -180,6 +245,7 @@ mod tests {
             names: names.split(' ').map(str::to_owned).collect(),
             is_pinned,
             is_used,
+            size: 1 << 20,
         };
         let expected = [
             image("b:1 b@sha256:2", false, true),

@@ -11,7 +11,7 @@ use keelson_machine::pki::{Pair, Pairs};
 use keelson_machine::{files, pki};
 use keelson_membership::keys;
 use keelson_membership::keys::{Encryption, EncryptionKey, Keyring, Signing};
-use keelson_objects::{meta, names};
+use keelson_objects::names;
 use keelson_terminal::{Error, Result};
 use x509_parser::prelude::{GeneralName, Pem};
 
@@ -112,9 +112,8 @@ impl Keys {
 }
 
 /// Returns the names and addresses in the old API server's certificates, by which kubeconfigs may
-/// know it. It leaves out those that every API server has, and the names of other nodes, which
-/// could not join otherwise.
-pub fn api_names(old: &Old, objects: &[Object], node: &str) -> Vec<String> {
+/// know it. It leaves out those that every API server has.
+pub fn api_names(old: &Old, objects: &[Object]) -> Vec<String> {
     let file = directory(old).join(if old.k3s.is_some() {
         "serving-kube-apiserver.crt"
     } else {
@@ -127,17 +126,12 @@ pub fn api_names(old: &Old, objects: &[Object], node: &str) -> Vec<String> {
         .chain(of_listener.and_then(|data| STANDARD.decode(data).ok()));
     let mut found =
         Vec::from_iter(certificates.flat_map(|pem| alternative_names(&pem).unwrap_or_default()));
-    let others = Vec::from_iter(
-        object::all(objects, "nodes")
-            .map(meta::name)
-            .filter(|name| *name != node),
-    );
     found.retain(|name| {
         let is_standard = ["kubernetes", "localhost", "127.0.0.1"].contains(&name.as_str())
             || name.starts_with("kubernetes.default");
         let is_valid = name.parse::<IpAddr>().is_ok()
             || names::dns1123_subdomain(name.trim_start_matches("*.")).is_empty();
-        is_valid && !is_standard && !others.contains(&name.as_str())
+        is_valid && !is_standard
     });
     found
 }

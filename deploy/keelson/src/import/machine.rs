@@ -8,11 +8,13 @@ use clap::{CommandFactory as _, Parser as _};
 use keelson_client::{Patch, Resource};
 use keelson_machine::cluster::{Cluster, Layout, Mark, Network};
 use keelson_machine::host::slot;
-use keelson_machine::{api, files, host};
+use keelson_machine::{api, files, host, processes};
 use keelson_terminal::{Error, Progress, Result, in_time, output, say};
 use serde_json::Value;
 
+use super::directories::Reserve;
 use super::old::Old;
+use super::plan::nodes;
 use super::record::{self, Phase, Record};
 use super::report::{Report, some_of};
 use super::settings::Settings;
@@ -105,22 +107,31 @@ pub fn reserve_ports(layout: &Layout) -> Result<()> {
     slot::reserve(layout.root(), Some(0)).map(drop)
 }
 
+/// Fails if an image in use cannot be copied, unless its loss is `accepted`.
 pub async fn copy_images(
     layout: &Layout,
     record: &Record,
-    old: &Old,
+    reserve: Reserve,
+    accepted: &[String],
     progress: &mut Progress,
 ) -> Result<()> {
+    let Some(old) = &record.old else {
+        return Ok(());
+    };
     let (cluster, socket) = (provisional(record)?, old.containerd_socket());
-    let failures = progress
-        .step(
-            "Copying the images",
-            images::copy_all(layout, &cluster, &socket),
-        )
-        .await?;
-    failures
-        .iter()
-        .for_each(|failure| output::warn(format_args!("Warning: {failure}")));
+    let copied = images::copy_all(layout, &cluster, &socket, reserve);
+    let failures = progress.step("Copying the images", copied).await?;
+    for failure in &failures {
+        output::warn(format_args!("Warning: not copied: {}", failure.text));
+    }
+    let loss = images::LOSS;
+    if failures.iter().any(|it| it.is_used) && !accepted.iter().any(|name| name == loss) {
+        return Err(
+            Error::new("images that pods use could not be copied").hint(format!(
+                "if their registries have them, add --accept-loss {loss}"
+            )),
+        );
+    }
     Ok(())
 }
 
@@ -129,7 +140,7 @@ pub async fn copy_images(
 pub async fn switch(
     layout: &Layout,
     record: &mut Record,
-    grace: u32,
+    grace: Option<u32>,
     progress: &mut Progress,
 ) -> Result<()> {
     let Some(old) = record.old.clone() else {
@@ -154,33 +165,14 @@ pub async fn switch(
         .await
 }
 
-/// Returns the entries of k3s's directories that are the user's and have not moved. Its uninstaller
-/// deletes them.
+/// Returns the entries of k3s's directories that are the user's and have not moved, except its
+/// manifests. Its uninstaller deletes them.
 pub fn left_behind(old: &Old, volumes: &[directories::Volume]) -> Vec<String> {
-    const PACKAGED: [&str; 7] = [
-        "ccm",
-        "coredns",
-        "local-storage",
-        "metrics-server",
-        "rolebindings",
-        "runtimes",
-        "traefik",
-    ];
     let Some(data) = &old.k3s else {
         return Vec::new();
     };
     let mut left = files::entries(&data.join("storage"));
     left.retain(|path| path.is_dir() && !volumes.iter().any(|volume| volume.old == *path));
-    let is_own = |path: &PathBuf| {
-        !PACKAGED
-            .iter()
-            .any(|name| path.with_extension("").ends_with(name))
-    };
-    left.extend(
-        files::entries(&data.join("server/manifests"))
-            .into_iter()
-            .filter(is_own),
-    );
     let is_standard = |path: &PathBuf| {
         ["agent", "data", "server", "storage"]
             .iter()
@@ -198,25 +190,41 @@ pub fn left_behind(old: &Old, volumes: &[directories::Volume]) -> Vec<String> {
 /// Adds what only this machine can know to the report, and drops the volumes that have no
 /// directory.
 pub fn inspect(
+    layout: &Layout,
     old: &Old,
     volumes: &mut Vec<directories::Volume>,
+    reserve: Reserve,
     report: &mut Report,
 ) -> Result<()> {
-    if host::find("systemctl").is_none() {
-        return Err(
-            Error::new("the old cluster can be stopped only through systemd")
-                .hint("bring it to a new machine with `keelson import --kubeconfig FILE`"),
-        );
-    }
-    directories::check(volumes, report)?;
-    report.kept.push("This machine's images".to_owned());
+    old.require_stoppable()?;
+    directories::check(volumes, reserve, report)?;
+    images::check(layout, &old.containerd_socket(), reserve, report)?;
     let left = some_of(&left_behind(old, volumes));
     if !left.is_empty() {
         report.problems.insert(format!(
-            "These files are neither moved nor applied, and k3s's uninstaller deletes them: {left}."
+            "These files are not moved, and k3s's uninstaller deletes them: {left}."
         ));
     }
     Ok(())
+}
+
+pub fn require_running(layout: &Layout, record: &Record) -> Result<()> {
+    if record.phase == Phase::Running && processes::supervisor::is_running(layout) {
+        return Ok(());
+    }
+    Err(
+        Error::new("the import is not finished, or its cluster is stopped")
+            .hint("type `keelson import` again"),
+    )
+}
+
+/// Returns the names of the nodes whose machines still run the old cluster.
+pub async fn waiting_nodes(layout: &Layout) -> Result<Vec<String>> {
+    let all = api::nodes(&api::client(layout)?).await?;
+    let waiting = all
+        .into_iter()
+        .filter(|node| nodes::is_waiting(&serde_json::json!(node)));
+    Ok(waiting.filter_map(|node| node.metadata.name).collect())
 }
 
 /// Applies to this machine's Node the merge patch that `patch_of` returns for it, if any.
@@ -251,6 +259,8 @@ pub fn explain_failure(layout: &Layout) {
 }
 
 pub fn say_next_steps() {
-    say!("When all is well, type on each machine:  sudo keelson import --confirm");
-    say!("Until then you can return:               sudo keelson import --back\n");
+    say!(
+        "When all is well, type on the first server, and then on the others:  sudo keelson import --confirm"
+    );
+    say!("Until then you can return:  sudo keelson import --back\n");
 }

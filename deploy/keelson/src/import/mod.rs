@@ -1,14 +1,17 @@
 //! `keelson import`: takes over a cluster of k3s or kubeadm, and goes back to it.
 //!
 //! The [`source`] is the old API. A pure [`plan`] decides what becomes of each object, and
-//! [`settings`] of each flag. The first [`server`] stops the [`old`] cluster on its machine, moves
-//! the volumes' [`directories`], and fills the [`store`] before any API server runs. Each other
-//! machine is a [`follower`]. A [`record`] of the phase lets the command resume, and [`back`]
-//! undoes it.
+//! [`settings`] of each flag. The first [`server`] makes a [`survey`] of what works, has the old
+//! API [`freeze`], stops the [`old`] cluster on its machine, moves the volumes' [`directories`],
+//! and fills the [`store`] before any API server runs. Each other machine is a [`follower`]. The
+//! [`comparison`] repeats the survey. A [`record`] of the phase lets the command resume, and
+//! [`back`] undoes it.
 
 mod back;
+mod comparison;
 mod directories;
 mod follower;
+mod freeze;
 mod images;
 mod keys;
 mod machine;
@@ -22,6 +25,7 @@ mod server;
 mod settings;
 mod source;
 mod store;
+mod survey;
 
 use std::path::PathBuf;
 
@@ -57,9 +61,14 @@ pub struct Options {
     #[arg(long, short)]
     yes: bool,
 
-    /// Time that containers get to end before they are killed
-    #[arg(long, value_name = "SECONDS", default_value_t = 30)]
-    grace_period: u32,
+    /// Go on although these are lost. The report names each in brackets
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    accept_loss: Vec<String>,
+
+    /// Time that containers get to end before they are killed [default: that of each pod, and 30
+    /// with --back]
+    #[arg(long, value_name = "SECONDS")]
+    grace_period: Option<u32>,
 
     /// Data directory of k3s [default: that of its config.yaml, or /var/lib/rancher/k3s]
     #[arg(long, value_name = "DIR", conflicts_with = "kubeconfig")]
@@ -69,6 +78,10 @@ pub struct Options {
     /// cluster
     #[arg(long, conflicts_with_all = ["server", "kubeconfig", "dry_run"])]
     back: bool,
+
+    /// Check that all works which did before the import
+    #[arg(long, conflicts_with_all = ["server", "kubeconfig", "dry_run", "back", "confirm"])]
+    check: bool,
 
     /// Give up the way back, so that the old cluster can be uninstalled; on a new machine, start
     /// the cluster
@@ -80,6 +93,7 @@ impl Options {
     /// Prints the report, and returns whether the import is to begin.
     fn approve(&self, report: &Report) -> Result<bool> {
         report.print()?;
+        report.require_accepted(&self.accept_loss)?;
         if self.dry_run {
             say!("Nothing was changed.");
             return Ok(false);
@@ -103,7 +117,10 @@ pub async fn import(layout: &Layout, options: &Options) -> Result<()> {
             "this machine has been imported, and that is confirmed",
         )
         .hint("see `keelson status`")),
-        Some(record) if options.back => back::go_back(layout, record, options.grace_period).await,
+        Some(record) if options.back => {
+            let grace = options.grace_period.unwrap_or(old::USUAL_GRACE);
+            back::go_back(layout, record, grace).await
+        }
         // A machine that waits for its server to go back may follow again instead.
         Some(record)
             if record.phase == Phase::Returning
@@ -119,10 +136,18 @@ pub async fn import(layout: &Layout, options: &Options) -> Result<()> {
         Some(record) if options.confirm && record.old.is_none() => {
             new_machine::start(layout, record).await
         }
-        Some(record) if options.confirm => back::confirm(layout, record).await,
+        Some(mut record) if options.confirm || options.check => {
+            machine::require_running(layout, &record)?;
+            comparison::require(layout, &mut record, &options.accept_loss).await?;
+            if options.confirm {
+                return back::confirm(layout, record, &options.accept_loss).await;
+            }
+            say!("All that was recorded before the import works.");
+            Ok(())
+        }
         Some(_) if options.dry_run => Err(Error::new("the import has begun")
             .hint("leave --dry-run out to go on, or type `keelson import --back`")),
-        None if options.back || options.confirm => {
+        None if options.back || options.confirm || options.check => {
             Err(Error::new("nothing has been imported on this machine"))
         }
         Some(record) if record.server.is_some() != options.server.is_some() => {
@@ -139,7 +164,14 @@ pub async fn import(layout: &Layout, options: &Options) -> Result<()> {
                 }
                 None => server::take_over(layout, options, record).await,
             };
-            outcome.inspect_err(|_| machine::explain_failure(layout))
+            match outcome.inspect_err(|_| machine::explain_failure(layout))? {
+                Some(mut record) => {
+                    comparison::try_now(layout, &mut record, &options.accept_loss).await?;
+                    machine::say_next_steps();
+                    Ok(())
+                }
+                None => Ok(()),
+            }
         }
     }
 }

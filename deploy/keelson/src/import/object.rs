@@ -68,6 +68,25 @@ pub fn addresses(node: &Value) -> Vec<&str> {
     internal.map(|address| text(address, "/address")).collect()
 }
 
+/// The names of kubeadm's static pods, of their containers and of their Leases.
+pub const CONTROL_PLANE: [&str; 4] = [
+    "etcd",
+    "kube-apiserver",
+    "kube-controller-manager",
+    "kube-scheduler",
+];
+
+/// Returns true if a static pod is a part of kubeadm's control plane.
+pub fn is_control_plane(pod: &Value) -> bool {
+    CONTROL_PLANE.contains(&meta::label(pod, "component").unwrap_or_default())
+}
+
+/// Returns true if a pod or a Node has the condition Ready.
+pub fn is_ready(object: &Value) -> bool {
+    let mut conditions = items(object, "/status/conditions").iter();
+    conditions.any(|it| it["type"] == "Ready" && it["status"] == "True")
+}
+
 pub fn is_server(node: &Value) -> bool {
     meta::label(node, "node-role.kubernetes.io/control-plane").is_some()
 }

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::directories::Volume;
 use super::old::Old;
+use super::survey::Check;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -16,7 +17,7 @@ pub enum Phase {
     /// The old cluster runs, and settings, keys and images are being copied.
     #[default]
     Preparing,
-    /// The objects are in a file, and the old cluster's unit cannot start.
+    /// The old cluster is read-only, its objects are in a file, and its unit cannot start.
     Stopping,
     /// No old container runs. The volumes are being moved, and the objects stored.
     Stopped,
@@ -41,8 +42,11 @@ pub struct Record {
     pub volumes: Vec<Volume>,
     /// Further arguments for the `keelson up` or `join` that makes the cluster here.
     pub arguments: Vec<String>,
-    /// The nodes that the import has cordoned in the old cluster.
+    /// The nodes that an import of 0.7.0 has cordoned in the old cluster.
     pub cordoned: Vec<String>,
+    /// What worked in the old cluster, until it has been seen to work in the new one.
+    #[serde(default)]
+    pub checks: Vec<Check>,
     /// On a new machine: the volumes that the user copies, each with the address of its old
     /// machine.
     pub transfers: Vec<(String, Volume)>,

@@ -1,34 +1,58 @@
 //! The import on the first machine, which brings the objects.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use jiff::SignedDuration;
-use keelson_machine::api;
 use keelson_machine::cluster::{Layout, Mark};
 use keelson_membership::join::token::Role;
 use keelson_objects::meta;
-use keelson_remote::Remote;
-use keelson_terminal::{Error, Progress, Result, say};
+use keelson_terminal::{Error, Progress, Result, output, say};
 
 use super::keys::{self, Keys};
 use super::object::{self, Object};
 use super::old::Old;
-use super::plan::{self, Plan, Target, nodes};
+use super::plan::{self, Plan, Target};
 use super::record::{Phase, Record};
 use super::report::{Report, some_of};
 use super::settings::Settings;
-use super::{Options, machine, new_machine, source, store};
+use super::survey::Surveyor;
+use super::{Options, follower, freeze, machine, new_machine, source, store};
 use crate::join::token;
 use crate::up;
 
-pub async fn take_over(layout: &Layout, options: &Options, earlier: Option<Record>) -> Result<()> {
+/// Returns the record of a machine that now runs Keelson, or `None` if nothing runs yet.
+pub async fn take_over(
+    layout: &Layout,
+    options: &Options,
+    earlier: Option<Record>,
+) -> Result<Option<Record>> {
+    let outcome = switch_over(layout, options, earlier).await;
+    if outcome.is_err()
+        && let Ok(Some(record)) = Record::load(layout)
+        && record.phase == Phase::Preparing
+        && let Err(error) = reopen(&record).await
+    {
+        output::warn(format_args!("Warning: {error}"));
+    }
+    outcome
+}
+
+async fn switch_over(
+    layout: &Layout,
+    options: &Options,
+    earlier: Option<Record>,
+) -> Result<Option<Record>> {
     let mut progress = Progress::unnumbered();
     let record = match earlier {
-        Some(record) if !must_read_again(&record).await? => Some(record),
-        _ => prepare(layout, options, &mut progress).await?,
+        Some(record) if record.phase > Phase::Preparing => Some(record),
+        Some(record) => {
+            reopen(&record).await?;
+            prepare(layout, options, &mut progress).await?
+        }
+        None => prepare(layout, options, &mut progress).await?,
     };
     let Some(mut record) = record else {
-        return Ok(());
+        return Ok(None);
     };
     if record.phase < Phase::Running {
         machine::switch(layout, &mut record, options.grace_period, &mut progress).await?;
@@ -44,34 +68,26 @@ pub async fn take_over(layout: &Layout, options: &Options, earlier: Option<Recor
     }
     store::discard(layout)?;
     if record.old.is_none() {
-        return new_machine::await_data(layout, &record).await;
+        return new_machine::await_data(layout, &record)
+            .await
+            .map(|()| None);
     }
     Mark::Importing.clear(layout)?;
     up::up(layout, machine::up_options(layout, &record)?).await?;
-    say_what_follows(layout).await
+    say_how_to_follow(layout).await?;
+    Ok(Some(record))
 }
 
-/// Whether an import that was cut short begins anew, because the old cluster may have changed since
-/// it was read.
-async fn must_read_again(record: &Record) -> Result<bool> {
-    let Some(old) = record
-        .old
-        .as_ref()
-        .filter(|_| record.phase < Phase::Stopped)
-    else {
-        return Ok(record.phase == Phase::Preparing);
+/// Lets the old cluster go on after an import that has not come to stopping it.
+async fn reopen(record: &Record) -> Result<()> {
+    let Some(old) = &record.old else {
+        return Ok(());
     };
+    // The unit may have been blocked just before a power cut.
+    old.start()?;
     let api = source::connect(&old.admin_kubeconfig()).await?;
-    if record.phase == Phase::Preparing {
-        // The unit may have been blocked just before a power cut.
-        old.start()?;
-        source::wait_until_served(&api).await?;
-    } else if source::probe(&api).await.is_err() {
-        return Ok(false);
-    }
-    source::set_unschedulable(&api, &record.cordoned, false)
-        .await
-        .map(|()| true)
+    source::wait_until_served(&api).await?;
+    freeze::thaw(&api).await
 }
 
 /// Does all that leaves the old cluster serving. Returns `None` after a dry run.
@@ -91,6 +107,11 @@ async fn prepare(
         Some(file) => (None, file.clone()),
         None => {
             let old = Old::find(layout, options.k3s_data_dir.as_deref())?;
+            if options.dry_run && !old.is_server() {
+                return follower::preview(layout, options, &old)
+                    .await
+                    .map(|()| None);
+            }
             (Some(old.clone()), old.admin_kubeconfig())
         }
     };
@@ -113,7 +134,7 @@ async fn prepare(
         Settings::of_machine(layout, &binaries, old.as_ref(), own, &objects, &mut report)?;
     let api_names = old
         .iter()
-        .flat_map(|old| keys::api_names(old, &objects, &node))
+        .flat_map(|old| keys::api_names(old, &objects))
         .collect();
     settings.add_cluster(own, &objects, api_names, &mut report)?;
     report.kept.push(settings.summary());
@@ -131,8 +152,9 @@ async fn prepare(
         node,
         ..Record::default()
     };
-    let planned = make_plan(layout, objects, &mut record, &mut report)?;
+    let planned = make_plan(&settings, layout, objects, &mut record, &mut report)?;
     store::check(&binaries, &planned, &mut report)?;
+    let kept_pods: HashSet<String> = object::all(&planned, "pods").map(meta::key).collect();
     drop(planned);
     if !options.approve(&report)? {
         return Ok(None);
@@ -142,47 +164,57 @@ async fn prepare(
     machine::begin(layout, &mut record, &settings)?;
     keys.iter().try_for_each(|keys| keys.install(layout))?;
     machine::up_options(layout, &record)?;
+    machine::copy_images(
+        layout,
+        &record,
+        settings.reserve(),
+        &options.accept_loss,
+        progress,
+    )
+    .await?;
     if let Some(old) = &record.old {
-        machine::copy_images(layout, &record, old, progress).await?;
+        let surveyor = Surveyor {
+            old,
+            api: &api,
+            node: &record.node,
+            is_follower: false,
+        };
+        let surveyed = surveyor.record(settings.domain(), |pod| kept_pods.contains(pod));
+        record.checks = progress.step("Recording what works", surveyed).await?;
+        progress
+            .step(
+                "Making the old cluster read-only",
+                freeze::freeze(old, &api),
+            )
+            .await?;
     }
+    let kept = async {
+        let objects = source::read_all(&api).await?;
+        let planned = make_plan(
+            &settings,
+            layout,
+            objects,
+            &mut record,
+            &mut Report::default(),
+        )?;
+        store::keep(layout, &planned)?;
+        record.enter(layout, Phase::Preparing)
+    };
     progress
-        .step(
-            "Reading the old cluster once more",
-            read_for_good(layout, &api, &mut record),
-        )
+        .step("Reading the old cluster once more", kept)
         .await?;
     Ok(Some(record))
 }
 
-/// Keeps the objects as they are now, for the store.
-async fn read_for_good(layout: &Layout, api: &Remote, record: &mut Record) -> Result<()> {
-    let objects = source::read_all(api).await?;
-    let nodes = Vec::from_iter(object::all(&objects, "nodes"));
-    // Other servers keep the old cluster going. It must not start this machine's pods a second time
-    // elsewhere.
-    let lives_on = record.old.is_some()
-        && nodes
-            .iter()
-            .any(|node| object::is_server(node) && meta::name(node) != record.node);
-    let open = nodes
-        .iter()
-        .filter(|node| lives_on && node["spec"]["unschedulable"] != true);
-    record.cordoned = open.map(|node| meta::name(node).to_owned()).collect();
-    store::keep(
-        layout,
-        &make_plan(layout, objects, record, &mut Report::default())?,
-    )?;
-    record.enter(layout, Phase::Preparing)?;
-    source::set_unschedulable(api, &record.cordoned, true).await
-}
-
 /// Returns the objects for the store, and notes in the record what becomes of the volumes.
 fn make_plan(
+    settings: &Settings<'_>,
     layout: &Layout,
-    objects: Vec<Object>,
+    mut objects: Vec<Object>,
     record: &mut Record,
     report: &mut Report,
 ) -> Result<Vec<Object>> {
+    objects.retain(|object| !freeze::is_own(object));
     let address = |node| {
         (
             meta::name(node).to_owned(),
@@ -197,6 +229,7 @@ fn make_plan(
         layout,
         node: &record.node,
         is_new_machine: record.old.is_none(),
+        has_own_dns: settings.has_own_dns(),
     };
     let Plan { objects, volumes } = plan::make(objects, &target, report);
     match &record.old {
@@ -205,7 +238,7 @@ fn make_plan(
                 .into_iter()
                 .filter_map(|(node, volume)| (node == record.node).then_some(volume))
                 .collect();
-            machine::inspect(old, &mut record.volumes, report)?;
+            machine::inspect(layout, old, &mut record.volumes, settings.reserve(), report)?;
         }
         None => {
             record.transfers = volumes
@@ -240,7 +273,8 @@ fn summary(old: Option<&Old>, node: &str, objects: &[Object]) -> Vec<String> {
                 "Keelson takes over from {} on this machine, the server {node}. Its pods stop, and start again.",
                 old.name()
             ),
-            "follow, each with one command. Until then their pods run on, and may not reach those of other nodes",
+            "follow, each with one command. Type `keelson import --dry-run` on each of them first. Until they \
+             follow, their pods run on, but may lack DNS and the pods of other nodes",
         ),
         None => (
             format!(
@@ -254,12 +288,8 @@ fn summary(old: Option<&Old>, node: &str, objects: &[Object]) -> Vec<String> {
     [String::new(), first].into_iter().chain(second).collect()
 }
 
-async fn say_what_follows(layout: &Layout) -> Result<()> {
-    let all = api::nodes(&api::client(layout)?).await?;
-    if all
-        .iter()
-        .any(|node| nodes::is_waiting(&serde_json::json!(node)))
-    {
+async fn say_how_to_follow(layout: &Layout) -> Result<()> {
+    if !machine::waiting_nodes(layout).await?.is_empty() {
         let (address, token, _) =
             token::issue(layout, Role::Worker, SignedDuration::from_hours(24), None).await?;
         say!(
@@ -267,6 +297,5 @@ async fn say_what_follows(layout: &Layout) -> Result<()> {
         );
         say!("    sudo keelson import {address} --token {token}\n");
     }
-    machine::say_next_steps();
     Ok(())
 }

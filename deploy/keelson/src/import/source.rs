@@ -39,10 +39,15 @@ pub async fn connect(kubeconfig: &Path) -> Result<Remote> {
 /// Connects to the first server with the old kubelet's credentials. Keelson has the old CAs, so
 /// these hold for both clusters.
 pub async fn connect_as_kubelet(old: &Old, server: &str) -> Result<Remote> {
-    let mut kubeconfig = files::yaml(&old.kubelet_kubeconfig())?;
     let host = server.rsplit_once(':').map_or(server, |(host, _)| host);
+    let server = format!("{host}:{}", Ports::of(0).api);
+    connect_at(old, files::yaml(&old.kubelet_kubeconfig())?, &server).await
+}
+
+/// Connects with the first cluster of a kubeconfig, but to the server at `HOST:PORT`.
+pub async fn connect_at(old: &Old, mut kubeconfig: Value, server: &str) -> Result<Remote> {
     if let Some(url) = kubeconfig.pointer_mut("/clusters/0/cluster/server") {
-        *url = format!("https://{host}:{}", Ports::of(0).api).into();
+        *url = format!("https://{server}").into();
     }
     let directory = tempfile::tempdir_in(old.path("/run"))
         .map_err(|error| Error::tried("make a directory", error))?;
@@ -189,19 +194,11 @@ pub async fn patch(api: &Remote, path: &str, merge_patch: &Value) -> Result<()> 
         .map(drop)
 }
 
-/// Cordons or uncordons nodes of the old cluster.
-pub async fn set_unschedulable(
-    api: &Remote,
-    nodes: &[String],
-    is_unschedulable: bool,
-) -> Result<()> {
+/// Uncordons nodes of the old cluster.
+pub async fn uncordon(api: &Remote, nodes: &[String]) -> Result<()> {
     for node in nodes {
-        patch(
-            api,
-            &format!("/api/v1/nodes/{node}"),
-            &json!({ "spec": { "unschedulable": is_unschedulable } }),
-        )
-        .await?;
+        let open = json!({ "spec": { "unschedulable": false } });
+        patch(api, &format!("/api/v1/nodes/{node}"), &open).await?;
     }
     Ok(())
 }

@@ -32,7 +32,7 @@ pub fn check(binaries: &Path, objects: &[Object], report: &mut Report) -> Result
         ["check-import"],
         Some(&lines(objects)),
     )?;
-    report.problems.extend(losses.lines().map(str::to_owned));
+    losses.lines().for_each(|loss| report.lose("objects", loss));
     Ok(())
 }
 

@@ -39,7 +39,7 @@ pub fn of_this_machine(family: Family) -> IpAddr {
 /// An address of the family on the interface that has `other`.
 pub fn beside(other: IpAddr, family: Family) -> Option<IpAddr> {
     let (interface, ..) = addresses().into_iter().find(|(_, _, ip)| *ip == other)?;
-    let found = candidates()
+    let found = outer_addresses()
         .into_iter()
         .find(|(name, ip)| *name == interface && ip.family() == family);
     found.map(|(_, ip)| ip)
@@ -51,7 +51,7 @@ pub fn is_here(address: IpAddr) -> bool {
 }
 
 /// Addresses at which other machines might reach this one, with their interfaces.
-pub fn candidates() -> Vec<(String, IpAddr)> {
+pub fn outer_addresses() -> Vec<(String, IpAddr)> {
     // The interface name prefixes of containers and virtual machines, which are behind this
     // machine.
     const INNER: [&str; 7] = ["cni", "keelson", "docker", "br-", "podman", "virbr", "veth"];

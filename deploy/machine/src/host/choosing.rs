@@ -11,7 +11,7 @@ use keelson_formats::family::Family;
 use keelson_objects::names;
 use keelson_terminal::{Error, Result};
 
-use super::address::{beside, candidates, is_here, of_this_machine, source_towards};
+use super::address::{beside, is_here, of_this_machine, outer_addresses, source_towards};
 use super::routes;
 use crate::cluster::{Cluster, Layout, Network, OfFamily, PerFamily, Ranges, servers};
 
@@ -98,7 +98,7 @@ impl Addresses {
         if let Some(given) = self.node_ip {
             return given.families();
         }
-        let found = candidates();
+        let found = outer_addresses();
         let has_only_ipv6 = !found.is_empty()
             && found.iter().all(|(_, address)| address.is_ipv6())
             && of_this_machine(Family::V4).is_loopback();
@@ -226,7 +226,7 @@ pub fn choose_address(layout: &Layout, cluster: &Cluster) -> Result<IpAddr> {
         return Ok(routed);
     }
     // A cluster that is there starts in any case: nobody may be at the terminal.
-    without_a_route(&candidates(), family)
+    without_a_route(&outer_addresses(), family)
         .or_else(|error| cluster.address.map(|_| routed).ok_or(error))
 }
 
@@ -246,7 +246,7 @@ pub fn choose_second_address(cluster: &Cluster) -> Option<IpAddr> {
         ));
     }
     let is_offered = |address: &IpAddr| {
-        candidates()
+        outer_addresses()
             .iter()
             .any(|(_, candidate)| candidate == address)
     };
@@ -279,7 +279,7 @@ fn without_a_route(candidates: &[(String, IpAddr)], family: Family) -> Result<Ip
 
 fn lacking(address: IpAddr) -> Error {
     Error::new(format!("this machine does not have the address {address}"))
-        .hint(offer(&candidates(), address.family()))
+        .hint(offer(&outer_addresses(), address.family()))
 }
 
 fn offer(candidates: &[(String, IpAddr)], family: Family) -> String {

@@ -27,6 +27,13 @@ pub fn enable(family: Family) -> Result<()> {
     enabled.map_err(|error| Error::tried(format!("switch {family} forwarding on"), error))
 }
 
+/// Switches `route_localnet` off, which node ports at 127.0.0.1 need. Without the proxy's rules, it
+/// lets a neighbor reach all that listens on loopback.
+pub fn stop_routing_loopback() -> Result<()> {
+    keelson_files::overwrite("/proc/sys/net/ipv4/conf/all/route_localnet", "0")
+        .map_err(|error| Error::tried("switch route_localnet off", error))
+}
+
 /// The cluster's families in which the machine does not forward.
 pub fn switched_off(cluster: &Cluster) -> impl Iterator<Item = Family> {
     let is_off = |family: &Family| {

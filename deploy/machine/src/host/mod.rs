@@ -17,7 +17,7 @@ pub mod wireguard;
 
 use std::path::{Path, PathBuf};
 
-pub use address::{is_here, source_towards};
+pub use address::{is_here, outer_addresses, source_towards};
 pub use choosing::{Addresses, choose_address, choose_second_address};
 use keelson_formats::family::Family;
 use keelson_terminal::{Error, Result};

@@ -119,6 +119,10 @@ pub async fn remove(cluster: &Cluster) -> Result<()> {
             remove_address(&links, "lo", address).await?;
         }
         routes::remove(&links, routes::OF_AGENTS).await?;
+        let mut flags = cluster.extra_flags.get("nodeproxy").into_iter().flatten();
+        if flags.any(|flag| flag.starts_with("--nodeport-addresses")) {
+            super::forwarding::stop_routing_loopback()?;
+        }
     }
     for name in names {
         remove_link(&links, &name).await?;

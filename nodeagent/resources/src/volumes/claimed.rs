@@ -8,7 +8,9 @@ use std::path::{Path, PathBuf};
 use k8s_openapi::api::core::v1::{
     PersistentVolume, PersistentVolumeClaim, PersistentVolumeSpec, Pod, Volume,
 };
+use keelson_client::annotation;
 use keelson_client::storage::{claim_behind, claim_of};
+use keelson_volumes::storage::directories::FS_GROUP;
 
 use super::directories::{Directories, links_in};
 use super::{CLAIMS, Failure, Problem, host_path, nfs, ownership};
@@ -189,12 +191,10 @@ pub fn set_up_existing(
             }
             // A read-only user, such as a backup, must not take the files away from the group that
             // writes them.
-            if !spec::spec(pod)
-                .volumes
-                .iter()
-                .flatten()
-                .any(|own| link.ends_with(&own.name) && is_read_only(own))
-            {
+            let mut declared = spec::spec(pod).volumes.iter().flatten();
+            let only_reads = declared.any(|own| link.ends_with(&own.name) && is_read_only(own));
+            let is_exempt = annotation(&persistent.metadata, FS_GROUP) == Some("false");
+            if !only_reads && !is_exempt {
                 ownership::give_to_pod(&target, pod)?;
             }
         }

@@ -25,6 +25,7 @@ use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
 use keelson_client::cloud;
 use keelson_client::nodes::pod_subnets;
+use keelson_mesh::TUNNEL_LABEL;
 pub use kernel::Kernel;
 use nodeagent_host::network::MAX_MTU;
 pub use notices::Notices;
@@ -33,10 +34,6 @@ pub use notices::Notices;
 /// with.
 const TUNNEL_OVERHEAD: u32 = 50;
 const TUNNEL_OVERHEAD_IPV6: u32 = 70;
-
-/// With the value `always` on either of two nodes: their link drops packets from addresses that it
-/// has not given out, as clouds' do.
-const TUNNEL_LABEL: &str = "keelson.dev/tunnel";
 
 /// The interface that has the node's address.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -46,6 +46,9 @@ pub mod directories {
     pub const FINALIZER: &str = "keelson.dev/directory";
     /// On a volume: `true` while its directory is yet to be created, and `false` from then on.
     pub const CREATE: &str = "keelson.dev/create-directory";
+    /// On a local volume, with the value `false`: pods' fsGroup does not change its files, as it
+    /// does not change those of a hostPath volume.
+    pub const FS_GROUP: &str = "keelson.dev/fs-group";
     /// An annotation of a node whose agent confirms each new directory, by setting [`CREATE`] to
     /// `false`.
     pub const CONFIRMS: &str = "keelson.dev/confirms-directories";

@@ -7,11 +7,15 @@ use super::World;
 
 const RIG: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../import/run");
 
-const SCENARIOS: [Scenario<World>; 4] = [
+const SCENARIOS: [Scenario<World>; 5] = [
     Scenario::apart("import-from-kubeadm", || run_script("import-from-kubeadm")).slow(),
     Scenario::apart("import-from-k3s", || run_script("import-from-k3s")).slow(),
     Scenario::apart("import-with-a-second-machine", || {
         run_script("import-with-a-second-machine")
+    })
+    .slow(),
+    Scenario::apart("import-three-servers", || {
+        run_script("import-three-servers")
     })
     .slow(),
     Scenario::apart("import-to-a-new-machine", || {

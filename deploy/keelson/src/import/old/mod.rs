@@ -1,30 +1,28 @@
 //! The old cluster on this machine: where its files are, and how it is stopped and started.
 
+mod cri;
 mod network;
+mod pods;
+mod unit;
 
 use std::ffi::OsStr;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use keelson_machine::cluster::Layout;
-use keelson_machine::files;
 use keelson_machine::host::{containers, mounts};
 use keelson_machine::pki::Certificate;
-use keelson_terminal::{Error, Result, retry};
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use keelson_machine::{files, host};
+use keelson_terminal::{Error, Result};
+use nix::sys::signal::Signal;
+pub use pods::USUAL_GRACE;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::object::text;
-
-/// The cgroups of a kubelet's pods, with the drivers cgroupfs and systemd.
-const POD_GROUPS: [&str; 2] = ["kubepods", "kubepods.slice"];
-const POLL: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -42,17 +40,12 @@ impl Old {
         let configured = files::yaml(&root.join("etc/rancher/k3s/config.yaml")).unwrap_or_default();
         let named = k3s_data.or(configured["data-dir"].as_str().map(Path::new));
         let data = named.map_or_else(|| root.join("var/lib/rancher/k3s"), Path::to_owned);
-        let is_agent = !data.join("server/tls").exists();
-        let unit = if is_agent && root.join("etc/systemd/system/k3s-agent.service").exists() {
-            "k3s-agent"
-        } else {
-            "k3s"
-        };
+        let unit = unit::of_k3s(&root).unwrap_or("k3s.service".to_owned());
         let candidates = [
             Self {
                 root: root.clone(),
                 k3s: Some(data),
-                unit: format!("{unit}.service"),
+                unit,
             },
             Self {
                 root,
@@ -106,10 +99,28 @@ impl Old {
         })
     }
 
-    /// Returns the file with the unit's environment variables, as k3s's installer writes it.
-    pub fn environment_file(&self) -> PathBuf {
-        self.path("/etc/systemd/system")
-            .join(format!("{}.env", self.unit))
+    /// Returns true if the machine has the keys of the cluster's CA.
+    pub fn is_server(&self) -> bool {
+        let of_k3s = |data: &PathBuf| data.join("server/tls/server-ca.key");
+        self.k3s
+            .as_ref()
+            .map_or(self.path("/etc/kubernetes/pki/ca.key"), of_k3s)
+            .exists()
+    }
+
+    /// Returns the files with the environment variables of the unit that pulls images.
+    pub fn environment_files(&self) -> Vec<PathBuf> {
+        let units = self.path("/etc/systemd/system");
+        let unit = if self.k3s.is_some() {
+            &self.unit
+        } else {
+            "containerd.service"
+        };
+        let name = unit.trim_end_matches(".service");
+        let mut all = files::entries(&units.join(format!("{unit}.d")));
+        all.extend(["/etc/default", "/etc/sysconfig"].map(|it| self.path(it).join(name)));
+        all.push(units.join(format!("{unit}.env")));
+        all
     }
 
     /// Returns the name of the machine's Node, which is in the kubelet's certificate.
@@ -148,19 +159,34 @@ impl Old {
         systemctl(&["daemon-reload"])
     }
 
-    /// Ends the unit and its containers, and removes their mounts and their network, as a reboot
-    /// would. `grace` is in seconds.
-    pub async fn stop(&self, grace: u32) -> Result<()> {
-        systemctl(&["stop", &self.unit])?;
-        for group in POD_GROUPS {
-            let left = end_containers(group, grace).await;
-            if !left.is_empty() {
-                return Err(Error::new(format!(
-                    "the processes {left:?} of the old pods do not end"
-                ))
-                .hint("reboot the machine, and type the command again"));
-            }
+    /// Fails unless stopping the unit would stop the old cluster.
+    pub fn require_stoppable(&self) -> Result<()> {
+        if host::find("systemctl").is_none() {
+            return Err(
+                Error::new("the old cluster can be stopped only through systemd")
+                    .hint("bring it to a new machine with `keelson import --kubeconfig FILE`"),
+            );
         }
+        if unit::kubelets().is_empty() || unit::is_running(&self.unit) {
+            return Ok(());
+        }
+        let what = format!("{} runs, but not as {}", self.name(), self.unit);
+        Err(Error::new(what).hint("start it by a systemd unit whose ExecStart names its binary"))
+    }
+
+    /// Ends the unit and its containers, and removes their mounts and their network, as a reboot
+    /// would. `grace` is in seconds, and replaces the pods' own grace periods.
+    pub async fn stop(&self, grace: Option<u32>) -> Result<()> {
+        // A kubelet would start each container again, and k3s takes its containerd along when it
+        // ends. So it is suspended while the containers end, and does not wake again.
+        if unit::is_running(&self.unit) {
+            unit::signal_kubelets(Signal::SIGSTOP);
+            pods::stop_in_order(&self.containerd_socket(), grace).await;
+            unit::signal_kubelets(Signal::SIGKILL);
+        }
+        systemctl(&["stop", &self.unit])?;
+        unit::require_gone().await?;
+        pods::end_the_rest(grace).await?;
         let mut mounted = vec![
             self.path("/var/lib/kubelet/pods"),
             self.path("/var/lib/kubelet/plugins"),
@@ -182,6 +208,8 @@ impl Old {
     pub fn start(&self) -> Result<()> {
         files::remove_with_parents(&self.drop_in(), &self.path("/etc/systemd/system"))?;
         systemctl(&["daemon-reload"])?;
+        // An import that was cut short may have left it suspended.
+        unit::signal_kubelets(Signal::SIGCONT);
         // A server of k3s is not ready before it has a quorum.
         systemctl(&["start", "--no-block", &self.unit])
     }
@@ -197,43 +225,6 @@ impl Old {
             "kubeadm reset".to_owned()
         }
     }
-}
-
-/// Asks the containers of a cgroup to end, and kills them after `grace` seconds. Returns the
-/// processes that stay.
-async fn end_containers(group: &str, grace: u32) -> Vec<i32> {
-    let all = containers::processes_in(group);
-    let parent_of = |pid: &i32| {
-        let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
-        status
-            .lines()
-            .find_map(|line| line.strip_prefix("PPid:")?.trim().parse::<i32>().ok())
-    };
-    // As with a kubelet, only a container's first process gets the signal. A script would take its
-    // child's end for a finished step.
-    for pid in all.iter().filter(|pid| {
-        **pid > 0 && parent_of(pid).is_some_and(|parent| all.binary_search(&parent).is_err())
-    }) {
-        // An API server has nothing to save, and would wait for its etcd, which ends beside it.
-        let is_api_server = std::fs::read_to_string(format!("/proc/{pid}/comm"))
-            .is_ok_and(|name| name.trim() == "kube-apiserver");
-        let _ = kill(
-            Pid::from_raw(*pid),
-            if is_api_server {
-                Signal::SIGKILL
-            } else {
-                Signal::SIGTERM
-            },
-        );
-    }
-    let is_empty = async || {
-        containers::processes_in(group)
-            .is_empty()
-            .then_some(())
-            .ok_or(())
-    };
-    let _ = retry(Duration::from_secs(grace.into()), POLL, is_empty).await;
-    containers::kill_all(group).await
 }
 
 fn systemctl(arguments: &[&str]) -> Result<()> {

@@ -29,6 +29,8 @@ const TOOLS: [&str; 4] = [
 /// `k3s` is its data directory, which has the tools for a machine without them.
 pub async fn remove(k3s: Option<&Path>) -> Result<()> {
     network::remove_links(&LINKS).await?;
+    // kube-proxy has switched this on, and one of the rules below keeps neighbors from using it.
+    host::forwarding::stop_routing_loopback()?;
     let bundled = |name: &str| {
         Some(k3s?.join("data/current/bin/aux").join(name)).filter(|path| path.exists())
     };

@@ -1,5 +1,6 @@
 //! Decides what becomes of each object of the old cluster. Pure.
 
+mod dns;
 pub mod nodes;
 mod problems;
 mod replaced;
@@ -32,6 +33,8 @@ pub struct Target<'a> {
     /// The old Node that this machine is, or whose name it takes.
     pub node: &'a str,
     pub is_new_machine: bool,
+    /// The user runs the cluster's DNS server, which stays.
+    pub has_own_dns: bool,
 }
 
 pub struct Plan {
@@ -43,7 +46,11 @@ pub struct Plan {
 pub fn make(mut objects: Vec<Object>, target: &Target<'_>, report: &mut Report) -> Plan {
     let balanced = replaced::balanced_services(&objects);
     let volumes = volumes::adopt(&mut objects, target, report);
-    replaced::remove(&mut objects, report);
+    if !target.has_own_dns {
+        dns::carry_over(&mut objects, target, report);
+    }
+    nodes::keep_network(&mut objects, target, report);
+    replaced::remove(&mut objects, target, report);
     problems::find(&objects, &volumes, target, report);
     nodes::prepare(&mut objects, target);
     objects.retain_mut(|object| adapt(object, &balanced));

@@ -1,16 +1,63 @@
 //! What becomes of the Nodes, and of what is tied to them.
 
+use std::collections::HashSet;
+
 use keelson_client::offline::KEEP_PODS_LABEL;
+use keelson_mesh::TUNNEL_LABEL;
 use keelson_objects::meta;
 use keelson_objects::value::merge_patch;
+use keelson_objects::virtual_ips::EXCLUDED_LABEL;
 use serde_json::{Value, json};
 
 use super::{Target, has_finished};
-use crate::import::object::{Object, items};
+use crate::import::object::{self, Object, items, text};
+use crate::import::report::Report;
 
 /// On a Node whose machine still runs the old cluster. The value says whether the Node was cordoned
 /// before, as `true` or `false`.
 const AWAITS_IMPORT: &str = "keelson.dev/awaits-import";
+
+/// Flannel notes on each Node how it reaches that.
+pub const FLANNEL_BACKEND: &str = "flannel.alpha.coreos.com/backend-type";
+/// k3s's ServiceLB has this label on its pods, and tolerates these taints.
+const BALANCER_LABEL: &str = "svccontroller.k3s.cattle.io/svcname";
+const TOLERATED: [&str; 3] = [
+    "CriticalAddonsOnly",
+    "node-role.kubernetes.io/",
+    "node.kubernetes.io/",
+];
+
+/// Labels the nodes so that a tunnel stays a tunnel, and a node stays without load balancers if its
+/// taint has kept ServiceLB away.
+pub(super) fn keep_network(objects: &mut [Object], target: &Target<'_>, report: &mut Report) {
+    if target.is_new_machine {
+        return;
+    }
+    let balancers =
+        object::all(objects, "pods").filter(|pod| meta::label(pod, BALANCER_LABEL).is_some());
+    let balancing: HashSet<String> = balancers
+        .map(|pod| text(pod, "/spec/nodeName").to_owned())
+        .collect();
+    let has_others = object::all(objects, "nodes").count() > 1;
+    for node in objects.iter_mut().filter(|object| object.is("nodes")) {
+        let node = &mut node.value;
+        if meta::annotation(node, FLANNEL_BACKEND).is_some_and(|backend| backend != "host-gw") {
+            node["metadata"]["labels"][TUNNEL_LABEL] = "always".into();
+            let port = "The tunnel between the nodes moves to UDP port 4790. Open Keelson's ports in their firewalls first.";
+            report.problems.extend(has_others.then(|| port.to_owned()));
+        }
+        let keeps_away = |taint: &Value| {
+            let is_tolerated = TOLERATED
+                .iter()
+                .any(|it| text(taint, "/key").starts_with(it));
+            !is_tolerated && taint["effect"] != "PreferNoSchedule"
+        };
+        let is_left_out = !balancing.is_empty() && !balancing.contains(meta::name(node));
+        if is_left_out && items(node, "/spec/taints").iter().any(keeps_away) {
+            node["metadata"]["labels"][EXCLUDED_LABEL] = "true".into();
+        }
+    }
+}
 
 pub fn is_waiting(node: &Value) -> bool {
     meta::annotation(node, AWAITS_IMPORT).is_some()

@@ -13,6 +13,8 @@ use crate::import::object::{Object, items, text};
 use crate::import::report::{Report, some_of};
 
 const CHARTS: &str = "Keelson has no Helm controller. These releases stay, and `helm upgrade` changes them from now on";
+/// k3s installs these itself.
+const PACKAGED_CHARTS: [&str; 3] = ["gateway-api-crd", "traefik", "traefik-crd"];
 const POLICIES: &str = "These NetworkPolicies admit the old ingress controller, which stays. They will not admit the built-in gateway";
 const PATHS: &str = "These use a directory that moves, or that k3s's uninstaller deletes";
 const SCRATCH: &str = "These pods begin with empty emptyDir volumes";
@@ -38,6 +40,10 @@ pub fn find(
     let mut found: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for object in objects {
         let value = &object.value;
+        if object.is("helmcharts.helm.cattle.io") && !PACKAGED_CHARTS.contains(&object.name()) {
+            let what = "is no longer applied. Its release stays";
+            report.lose("helm-charts", format!("{} {what}.", object.title()));
+        }
         let is_running = object.is("pods") && !has_finished(value);
         let pod_volumes = if is_running {
             items(value, "/spec/volumes")
@@ -51,7 +57,10 @@ pub fn find(
             .map(|volume| Path::new(text(volume, "/hostPath/path")))
             .chain(own_path);
         let problems = [
-            (CHARTS, object.is("helmcharts.helm.cattle.io")),
+            (
+                CHARTS,
+                object.is("helmcharts.helm.cattle.io") && PACKAGED_CHARTS.contains(&object.name()),
+            ),
             (
                 POLICIES,
                 object.is("networkpolicies.networking.k8s.io") && admits_ingress_controller(value),

@@ -5,11 +5,13 @@ use std::collections::HashSet;
 use keelson_objects::meta;
 use serde_json::Value;
 
+use super::Target;
 use crate::import::object::{self, Object, items, text};
 use crate::import::report::Report;
 
-const DNS: &str =
-    "CoreDNS. The ConfigMap coredns-custom counts, but changes to the Corefile itself do not";
+const DNS: &str = "CoreDNS. The ConfigMap coredns-custom still counts";
+const UPGRADES: &str =
+    "The Plans that upgrade k3s, which would cordon the nodes. Use `keelson upgrade`";
 const METRICS: &str = "metrics-server";
 const PROVISIONER: &str = "local-path-provisioner";
 const CONTROL_PLANE: &str = "The control plane and its datastore";
@@ -26,25 +28,23 @@ const ADDONS: [(&str, &str); 9] = [
     ("metrics-server-service", METRICS),
     ("resource-reader", METRICS),
 ];
-const STATIC_CONTROL_PLANE: [&str; 4] = [
-    "etcd",
-    "kube-apiserver",
-    "kube-controller-manager",
-    "kube-scheduler",
-];
 
 /// Removes the objects of the replaced parts, and all that only they own.
-pub fn remove(objects: &mut Vec<Object>, report: &mut Report) {
+pub fn remove(objects: &mut Vec<Object>, target: &Target<'_>, report: &mut Report) {
     let mut removed = HashSet::new();
     objects.retain(|object| {
-        let component = meta::label(&object.value, "component").unwrap_or_default();
-        if is_static_pod(&object.value) && !STATIC_CONTROL_PLANE.contains(&component) {
+        if target.is_new_machine
+            && is_static_pod(&object.value)
+            && !object::is_control_plane(&object.value)
+        {
             let title = object.title();
-            report.problems.insert(format!(
-                "{title} is a static pod, and ends. Set pod-manifest-path to run it, or virtual-ip for kube-vip."
-            ));
+            report.lose(
+                "static-pods",
+                format!("{title} is a static pod. Copy its file, and set pod-manifest-path."),
+            );
         }
-        let Some(part) = part_of(object) else { return true };
+        let part = part_of(object).filter(|part| !(target.has_own_dns && *part == DNS));
+        let Some(part) = part else { return true };
         report.replaced.insert(part.to_owned());
         removed.insert(meta::uid(&object.value).to_owned());
         false
@@ -100,6 +100,11 @@ fn part_of(object: &Object) -> Option<&'static str> {
     if let Some((_, part)) = addon.filter(|_| annotation("owner-gvk").ends_with("Kind=Addon")) {
         return Some(part);
     }
+    if object.is("plans.upgrade.cattle.io") {
+        return text(value, "/spec/upgrade/image")
+            .contains("k3s")
+            .then_some(UPGRADES);
+    }
     if object.is("deployments.apps") {
         let containers = items(value, "/spec/template/spec/containers");
         let is_provisioner = object.name().ends_with(PROVISIONER)
@@ -140,7 +145,7 @@ fn is_of_control_plane(object: &Object, key: &str) -> bool {
             let is_of_a_server =
                 in_system.starts_with("apiserver-") || in_system.starts_with("k3s");
             is_of_a_server
-                || STATIC_CONTROL_PLANE.contains(&in_system)
+                || object::CONTROL_PLANE.contains(&in_system)
                 || key.starts_with("kube-node-lease/")
         }
         // The agent makes new mirrors for the static pods that it runs.

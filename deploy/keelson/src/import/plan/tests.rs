@@ -50,6 +50,7 @@ fn planned(is_new_machine: bool, mut objects: Vec<Object>) -> (Plan, Report) {
                 layout: &Layout::new("/"),
                 node: "a",
                 is_new_machine,
+                has_own_dns: false,
             },
             &mut report,
         ),
@@ -273,4 +274,60 @@ fn a_new_machine_gets_nothing_that_is_tied_to_an_old_one() {
         (&pod["spec"], &secret["data"], &node["spec"]),
         (&json!({}), &json!({}), &json!({}))
     );
+}
+
+#[test]
+fn what_k3s_did_by_itself_is_kept_or_ends() {
+    let node = |name, backend, taint| {
+        let metadata = json!({ "annotations": { nodes::FLANNEL_BACKEND: backend } });
+        let taints = json!([{ "key": taint, "effect": "NoSchedule" }]);
+        object(
+            "nodes",
+            name,
+            json!({ "metadata": metadata, "spec": { "taints": taints } }),
+        )
+    };
+    let balancer =
+        json!({ "metadata": { "labels": { "svccontroller.k3s.cattle.io/svcname": "s" } } });
+    let corefile = ".:53 {\n  hosts /etc/coredns/NodeHosts {\n  }\n  forward . 10.0.0.53\n}";
+    let coredns = json!({ "data": { "Corefile": corefile, "NodeHosts": "10.0.0.1 a" } });
+    let upgrade = |image| json!({ "spec": { "upgrade": { "image": image } } });
+    let (plan, report) = planned(
+        false,
+        vec![
+            node("c", "vxlan", "dedicated"),
+            node("d", "host-gw", "CriticalAddonsOnly"),
+            volume("own", "/data/own", &["a"]),
+            object("pods", "kube-system/svclb", balancer),
+            object("configmaps", "kube-system/coredns", coredns),
+            object(
+                "plans.upgrade.cattle.io",
+                "n/k3s",
+                upgrade("rancher/k3s-upgrade"),
+            ),
+            object("plans.upgrade.cattle.io", "n/apt", upgrade("debian")),
+        ],
+    );
+    let find = |resource, key| object::find(&plan.objects, resource, key);
+    let labels = |name| {
+        let keys = [
+            "keelson.dev/tunnel",
+            "node.kubernetes.io/exclude-from-external-load-balancers",
+        ];
+        keys.map(|key| meta::label(find("nodes", name).expect("a node"), key))
+    };
+    assert_eq!(
+        [labels("c"), labels("d")],
+        [[Some("always"), Some("true")], [None; 2]]
+    );
+    assert_eq!(
+        meta::annotation(&plan.objects[2].value, "keelson.dev/fs-group"),
+        Some("false")
+    );
+    let plans = object::all(&plan.objects, "plans.upgrade.cattle.io").map(meta::name);
+    assert_eq!(Vec::from_iter(plans), ["apt"]);
+    let custom = find("configmaps", "kube-system/coredns-custom").expect("a ConfigMap");
+    assert!(custom["data"].to_string().contains("10.0.0.1 a"));
+    let lost = String::from_iter(report.losses["dns"].clone());
+    assert!(lost.contains(": `forward . 10.0.0.53`."), "{lost}");
 }

@@ -6,7 +6,7 @@ use std::path::{Component, Path};
 use keelson_objects::meta;
 use keelson_objects::value::merge_patch;
 use keelson_volumes::storage;
-use keelson_volumes::storage::directories::{CREATE, NODE, PROVISIONER};
+use keelson_volumes::storage::directories::{CREATE, FS_GROUP, NODE, PROVISIONER};
 use keelson_volumes::storage::{PROVISIONED_BY, kept};
 use serde_json::{Value, json};
 
@@ -188,6 +188,7 @@ fn adopt_volume(
         IMPORTED_FROM: volume.old,
         // Pods wait for a directory that is missing, and get no empty one.
         CREATE: "false",
+        FS_GROUP: object["spec"]["hostPath"].is_object().then_some("false"),
         kept::KEEP_DELETED: KEEP_DELETED,
         kept::OWNER: namespace_uid.map(|uid| kept::owner(uid)),
     });

@@ -1,78 +1,24 @@
-//! Carries over the flags that the user gave to Kubernetes' components, as far as Keelson's accept
-//! them.
+//! Gives each flag of the old cluster the fate that the [`table`] has for it. Any other flag of a
+//! component is carried over if Keelson's accepts it.
 
 use std::path::Path;
 
-use keelson_config::k3s;
 use keelson_machine::cluster::binary;
 use keelson_machine::files;
 use serde_json::Value;
 
 use super::Settings;
 use super::flags::{Flag, K3S};
+use super::table::{self, Fate};
 use crate::import::old::run;
 use crate::import::report::Report;
 
-/// Keelson sets these itself, or they are read elsewhere. Each is a flag with its value, or how
-/// flags begin.
-const MANAGED: [&str; 33] = [
-    "advertise-address=",
-    "allocate-node-cidrs=",
-    "allow-privileged=true",
-    "authentication-kubeconfig=",
-    "authorization-kubeconfig=",
-    "authorization-mode=Node,RBAC",
-    "bind-address=",
-    "client-ca-file=",
-    "cluster-",
-    "controllers=*,bootstrapsigner,tokencleaner",
-    "enable-admission-plugins=NodeRestriction",
-    "enable-bootstrap-token-auth=",
-    "encryption-provider-config",
-    "etcd-",
-    "kubeconfig=",
-    "kubelet-",
-    "leader-elect=",
-    "metrics-bind-address=",
-    "node-cidr-mask-size",
-    "node-ip=",
-    "proxy-client-",
-    "requestheader-",
-    "root-ca-file=",
-    "secure-port=6443",
-    "service-account-issuer=https://kubernetes.default.svc.cluster.local",
-    "service-account-key-file=",
-    "service-account-private-key-file=",
-    "service-account-signing-key-file=",
-    "service-cluster-ip-range=",
-    "service-node-port-range=",
-    "tls-cert-file=",
-    "tls-private-key-file=",
-    "use-service-account-credentials=",
-];
-/// These flags of k3s are read elsewhere, are on the Node already, or mean nothing afterwards. Each
-/// is how a flag's name begins.
-const OF_K3S: [&str; 20] = [
-    "advertise-address",
-    "agent-token",
-    "cluster-",
-    "config",
-    "data",
-    "default-local-storage-path",
-    "disable",
-    "embedded-registry",
-    "etcd-expose-metrics",
-    "flannel-",
-    "node-",
-    "prefer-bundled-bin",
-    "private-registry",
-    "secrets-encryption",
-    "server",
-    "service-",
-    "tls-san",
-    "token",
-    "with-node-id",
-    "write-kubeconfig",
+/// These directories go with the old cluster.
+const UNINSTALLED: [&str; 4] = [
+    "/etc/kubernetes",
+    "/etc/rancher",
+    "/var/lib/rancher/k3s",
+    "/var/lib/kubelet",
 ];
 
 /// `has_files` says whether the files that flags name are on this machine.
@@ -83,61 +29,66 @@ pub fn carry_over(
     report: &mut Report,
 ) {
     let flags = std::mem::take(&mut settings.flags.all);
-    for flag @ Flag {
-        component,
-        name,
-        value,
-    } in &flags
-    {
-        let outcome = match (*component, name.as_str()) {
-            (K3S, "resolv-conf") => carry(settings, "nodeagent", flag, binaries, has_files, false),
-            (K3S, _) if OF_K3S.iter().any(|start| name.starts_with(start)) => Ok(()),
-            (K3S, _) => Err(k3s::for_key(name)
-                .unwrap_or("Keelson has no such setting")
-                .trim_start_matches("remove it, and ")),
-            _ if is_managed(name, value) => Ok(()),
-            (_, "audit-log-path") if is_uninstalled(value) => {
-                Err("the audit log is in /var/log/keelson from now on")
+    for flag in &flags {
+        let (component, name, value) = (flag.component, flag.name.as_str(), flag.value.as_str());
+        let title = |name: &str| match component {
+            K3S => name.to_owned(),
+            _ => format!("{component}/{name}"),
+        };
+        let row = table::find(component, name, value);
+        let outcome = match (row.map(|(fate, _)| fate), name) {
+            (Some(Fate::Carried), _) => Ok(()),
+            (_, "resolv-conf") if !has_files => Ok(()),
+            (Some(Fate::Moot(why)), _) => {
+                report.moot.entry(why).or_default().push(title(name));
+                Ok(())
             }
-            (_, "secure-port") => {
-                Err("the API listens on port 6443, so kubeconfigs need that port")
+            (Some(Fate::Changed(how)), _) => {
+                report.problems.insert(format!("{}: {how}.", title(name)));
+                Ok(())
             }
-            _ => {
-                let is_repeated = flags
-                    .iter()
-                    .filter(|other| (other.component, &other.name) == (component, name))
-                    .count()
-                    > 1;
+            (Some(Fate::Lost(_)), _) if value == "false" => Ok(()),
+            (Some(Fate::Lost(advice)), _) => Err(advice),
+            (Some(Fate::OfAgent), _) => {
+                carry(settings, "nodeagent", flag, binaries, has_files, false)
+            }
+            (None, _) if component == K3S => Err("this release of Keelson does not know it"),
+            (None, "audit-log-path") if is_uninstalled(value) => {
+                let why = "the audit log is in /var/log/keelson from now on";
+                report.moot.entry(why).or_default().push(title(name));
+                Ok(())
+            }
+            (None, _) => {
+                let is_same = |other: &&Flag| other.component == component && other.name == name;
+                let is_repeated = flags.iter().filter(is_same).count() > 1;
                 carry(settings, component, flag, binaries, has_files, is_repeated)
             }
         };
         if let Err(why) = outcome {
-            report.problems.insert(format!(
-                "The flag --{name} of {component} is dropped: {why}."
-            ));
+            let loss = match row {
+                Some((Fate::Lost(_), first)) => first,
+                _ => name,
+            };
+            // The values of other flags may be secret.
+            let shown = match loss {
+                "feature-gates" => value,
+                _ => name,
+            };
+            report.lose(&title(loss), format!("{shown}: {why}."));
         }
     }
     settings.flags.all = flags;
 }
 
-/// Whether a path goes with the old cluster.
 fn is_uninstalled(path: &str) -> bool {
-    [
-        "/etc/kubernetes",
-        "/etc/rancher",
-        "/var/lib/rancher",
-        "/var/lib/kubelet",
-    ]
-    .iter()
-    .any(|start| path.starts_with(start))
+    UNINSTALLED.iter().any(|start| path.starts_with(start))
 }
 
-fn is_managed(name: &str, value: &str) -> bool {
-    let flag = format!("{name}={value}");
-    MANAGED.iter().any(|known| match known.split_once('=') {
-        Some((_, usual)) if !usual.is_empty() => flag == *known,
-        _ => flag.starts_with(known),
-    })
+/// Returns true if a file names another, which the old cluster's uninstaller deletes.
+pub fn names_uninstalled(content: &[u8]) -> bool {
+    let content = String::from_utf8_lossy(content);
+    let mut lines = content.lines().filter(|it| !it.trim().starts_with('#'));
+    lines.any(|line| UNINSTALLED.iter().any(|path| line.contains(path)))
 }
 
 /// Returns why the flag cannot be carried over.
@@ -166,7 +117,9 @@ fn carry(
     let is_accepted =
         accepts(format!("--{name}={value}")) || value == "true" && accepts(format!("--{name}"));
     if !is_accepted {
-        return Err("Keelson does not accept it");
+        return Err(
+            "Keelson has no such flag, or not this value. Check that you can do without it",
+        );
     }
     if is_repeated && !is_issuer {
         // A mapping has a key once, and each value may count: an `oidc-required-claim` that is lost
@@ -188,6 +141,11 @@ fn carry(
             .ok()
             .filter(|_| has_files)
             .ok_or("its file cannot be read here")?;
+        if names_uninstalled(&content) {
+            return Err(
+                "its file names another in the old cluster's directories, so move that first",
+            );
+        }
         // A file that no uninstaller deletes stays where the user edits it, and so does one that
         // the system writes.
         if is_uninstalled(path) {

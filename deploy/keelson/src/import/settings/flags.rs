@@ -1,19 +1,40 @@
-//! The flags of the old cluster, from k3s's annotation of a Node or from kubeadm's static pods.
-//! Pure.
+//! The flags of the old cluster, from k3s's annotations of a Node, from kubeadm's static pods, and
+//! from the configurations of the kubelet and of kube-proxy. Pure.
+
+use std::collections::BTreeMap;
 
 use keelson_machine::processes::arguments;
 use keelson_objects::meta;
+use keelson_terminal::{Error, Result};
 use serde_json::Value;
 
+pub use super::table::K3S_FLAG as K3S;
 use crate::import::object::items;
 
 /// k3s writes all of its arguments there, with those of its configuration files.
 const NODE_ARGS: &str = "k3s.io/node-args";
+const NODE_ENV: &str = "k3s.io/node-env";
+/// The variables of k3s that stand for a flag whose value matters here.
+const VARIABLES: [(&str, &str); 4] = [
+    ("K3S_RESOLV_CONF", "resolv-conf"),
+    ("K3S_SELINUX", "selinux"),
+    ("K3S_VPN_AUTH", "vpn-auth"),
+    ("K3S_VPN_AUTH_FILE", "vpn-auth-file"),
+];
+/// What k3s gives to components unless the user says otherwise, where Keelson's default differs.
+const K3S_DEFAULTS: [(&str, &str); 2] = [
+    ("apiserver", "anonymous-auth=false"),
+    (
+        "nodeagent",
+        "eviction-hard=imagefs.available<5%,nodefs.available<5%",
+    ),
+];
 
 /// Each component of Keelson, with the flag of k3s that passes flags on to its counterpart, and the
 /// name of kubeadm's static pod.
-const COMPONENTS: [(&str, &str, &str); 5] = [
+const COMPONENTS: [(&str, &str, &str); 6] = [
     ("apiserver", "kube-apiserver-arg", "kube-apiserver"),
+    ("controllers", "kube-controller-arg", ""),
     (
         "controllers",
         "kube-controller-manager-arg",
@@ -23,20 +44,6 @@ const COMPONENTS: [(&str, &str, &str); 5] = [
     ("nodeagent", "kubelet-arg", ""),
     ("nodeproxy", "kube-proxy-arg", ""),
 ];
-/// The fields of a KubeletConfiguration that carry over, with their flags.
-const KUBELET_FIELDS: [(&str, &str); 9] = [
-    ("allowedUnsafeSysctls", "allowed-unsafe-sysctls"),
-    ("cpuManagerPolicy", "cpu-manager-policy"),
-    ("evictionHard", "eviction-hard"),
-    ("kubeReserved", "kube-reserved"),
-    ("maxPods", "max-pods"),
-    ("podPidsLimit", "pod-max-pids"),
-    ("reservedSystemCPUs", "reserved-cpus"),
-    ("seccompDefault", "seccomp-default"),
-    ("systemReserved", "system-reserved"),
-];
-/// The component of k3s's own flags.
-pub const K3S: &str = "k3s";
 
 #[derive(Debug, PartialEq)]
 pub struct Flag {
@@ -63,54 +70,63 @@ impl Flag {
     }
 }
 
+/// The settings of a machine that are not in its Node.
+#[derive(Default)]
+pub struct Sources {
+    /// The static pods, or their mirrors.
+    pub pods: Vec<Value>,
+    /// A KubeletConfiguration, or null.
+    pub kubelet: Value,
+    /// The command line that kubeadm and the user give to the kubelet.
+    pub kubelet_arguments: Vec<String>,
+    /// A KubeProxyConfiguration, or null.
+    pub proxy: Value,
+}
+
 impl Flags {
-    /// `pods` are static pods or their mirrors, and `kubelet` is a KubeletConfiguration or null.
-    pub fn of<'a>(
-        node: &Value,
-        pods: impl Iterator<Item = &'a Value> + Clone,
-        kubelet: &Value,
-    ) -> Self {
-        if let Some(words) = meta::annotation(node, NODE_ARGS)
-            .and_then(|list| serde_json::from_str::<Vec<String>>(list).ok())
-        {
-            return Self {
-                is_k3s: true,
-                all: of_k3s(&words),
-            };
+    pub fn of(node: &Value, sources: &Sources) -> Result<Self> {
+        let words = meta::annotation(node, NODE_ARGS);
+        let words = words.and_then(|list| serde_json::from_str::<Vec<String>>(list).ok());
+        let mut flags = Self {
+            is_k3s: words.is_some(),
+            all: words.map_or_else(|| of_kubeadm(sources), |words| of_k3s(&words)),
+        };
+        let environment = meta::annotation(node, NODE_ENV).unwrap_or_default();
+        let environment: BTreeMap<String, String> =
+            serde_json::from_str(environment).unwrap_or_default();
+        for (variable, name) in VARIABLES {
+            if let Some(value) = environment.get(variable) {
+                flags.add_default(K3S, &format!("{name}={value}"));
+            }
         }
-        let mut all = Vec::new();
-        for (component, _, name) in COMPONENTS {
-            let Some(pod) = pods
-                .clone()
-                .find(|pod| meta::label(pod, "component") == Some(name))
-            else {
-                continue;
-            };
-            let words = ["command", "args"]
-                .into_iter()
-                .flat_map(|list| items(pod, &format!("/spec/containers/0/{list}")));
-            let flags = words
-                .filter_map(Value::as_str)
-                .filter(|word| word.starts_with("--"));
-            all.extend(flags.map(|flag| Flag::parse(component, flag)));
+        let kubelet = keelson_kubelet_config::translate(&sources.kubelet)
+            .map_err(|error| Error::new(format!("the kubelet's configuration has {error}")))?;
+        for flag in kubelet.flags {
+            flags.add_default("nodeagent", &flag);
         }
-        for (field, name) in KUBELET_FIELDS
-            .into_iter()
-            .filter(|(field, _)| !kubelet[field].is_null())
-        {
-            let value = arguments::text(&kubelet[field]);
-            let value = if field == "evictionHard" {
-                value.replace('=', "<")
-            } else {
-                value
-            };
-            all.push(Flag {
-                component: "nodeagent",
-                name: name.to_owned(),
-                value,
-            });
+        for field in kubelet.unknown {
+            let value = arguments::text(&sources.kubelet[&field]);
+            flags.add_default("nodeagent", &format!("{field}={value}"));
         }
-        Self { is_k3s: false, all }
+        for field in set_fields("", &sources.proxy) {
+            flags.add_default("nodeproxy", &field);
+        }
+        // With that file k3s leaves anonymous requests to it.
+        let has_own_authentication = flags.get("apiserver", "authentication-config").is_some();
+        for (component, flag) in K3S_DEFAULTS {
+            if flags.is_k3s && !(component == "apiserver" && has_own_authentication) {
+                flags.add_default(component, flag);
+            }
+        }
+        Ok(flags)
+    }
+
+    /// Adds a flag unless the component has one of that name.
+    pub fn add_default(&mut self, component: &'static str, text: &str) {
+        let flag = Flag::parse(component, text);
+        if self.get(component, &flag.name).is_none() {
+            self.all.push(flag);
+        }
     }
 
     /// Returns the last value of a flag.
@@ -134,28 +150,76 @@ impl Flags {
     }
 }
 
-/// Parses the flags in k3s's annotation, where a flag and its value are two words.
-fn of_k3s(words: &[String]) -> Vec<Flag> {
-    let (mut words, mut all) = (words.iter().peekable(), Vec::new());
-    while let Some(word) = words.next() {
-        let Some(name) = word
-            .strip_prefix('-')
-            .map(|name| name.trim_start_matches('-'))
-        else {
+fn of_kubeadm(sources: &Sources) -> Vec<Flag> {
+    let mut all = Vec::new();
+    for (component, _, name) in COMPONENTS {
+        let mut pods = sources.pods.iter();
+        let Some(pod) = pods.find(|pod| meta::label(pod, "component") == Some(name)) else {
             continue;
         };
-        let passes_on = COMPONENTS.iter().find(|(_, flag, _)| *flag == name);
-        let value = words
-            .next_if(|next| passes_on.is_some() || !next.starts_with('-') && *next != "server");
-        all.push(match (passes_on, value) {
-            (Some((component, ..)), Some(flag)) => Flag::parse(component, flag),
-            (_, Some(value)) => Flag {
-                component: K3S,
-                name: name.to_owned(),
-                value: value.clone(),
-            },
-            (_, None) => Flag::parse(K3S, name),
-        });
+        let words = ["command", "args"]
+            .into_iter()
+            .flat_map(|list| items(pod, &format!("/spec/containers/0/{list}")));
+        let flags = words.filter_map(Value::as_str).filter(|word| is_flag(word));
+        all.extend(flags.map(|flag| Flag::parse(component, flag)));
+    }
+    let mut words = sources.kubelet_arguments.iter().peekable();
+    while let Some(word) = words.next() {
+        let mut flag = Flag::parse("nodeagent", word);
+        if let Some(value) = words.next_if(|next| !is_flag(next)) {
+            flag.value.clone_from(value);
+        }
+        all.push(flag);
+    }
+    all
+}
+
+/// Returns `PATH=VALUE` for each field that has more than the zero value, which kubeadm writes for
+/// all that it leaves to kube-proxy.
+fn set_fields(path: &str, value: &Value) -> Vec<String> {
+    if let Some(fields) = value.as_object() {
+        let of_field = |(name, value)| set_fields(&format!("{path}.{name}"), value);
+        return fields.iter().flat_map(of_field).collect();
+    }
+    let (path, text) = (path.trim_start_matches('.'), arguments::text(value));
+    // This field is true unless it is set.
+    let zero = if path == "iptables.localhostNodePorts" {
+        "true"
+    } else {
+        "false"
+    };
+    let is_set = !["", "0", "0s", zero].contains(&text.as_str());
+    Vec::from_iter(is_set.then(|| format!("{path}={text}")))
+}
+
+/// Returns false for a value, which may be a negative number.
+fn is_flag(word: &str) -> bool {
+    let rest = word.strip_prefix('-');
+    rest.is_some_and(|rest| !rest.starts_with(|it: char| it.is_ascii_digit()))
+}
+
+/// Parses k3s's annotation. That has split each word which begins with a dash at its first `=`
+/// (`pkg/nodeconfig`), so `--kubelet-arg --max-pods=7` is three words there.
+fn of_k3s(words: &[String]) -> Vec<Flag> {
+    let is_value = |word: &&String| !is_flag(word) && !["server", "agent"].contains(&word.as_str());
+    let (mut words, mut all) = (words.iter().peekable(), Vec::new());
+    while let Some(word) = words.next() {
+        if !is_flag(word) {
+            continue;
+        }
+        let mut flag = Flag::parse(K3S, word);
+        let mut may_have_value = true;
+        if flag.name.ends_with("-arg") {
+            let Some(passed_on) = words.next() else { break };
+            if let Some((component, ..)) = COMPONENTS.iter().find(|it| it.1 == flag.name) {
+                flag = Flag::parse(component, passed_on);
+            }
+            may_have_value = is_flag(passed_on) && !passed_on.contains('=');
+        }
+        if let Some(value) = words.next_if(|next| may_have_value && is_value(next)) {
+            flag.value.clone_from(value);
+        }
+        all.push(flag);
     }
     all
 }
@@ -169,7 +233,9 @@ mod tests {
 
     #[test]
     fn k3s_passes_flags_on_with_or_without_dashes() {
-        let words = "server --cluster-init --kubelet-arg --max-pods=7 --disable traefik --kube-apiserver-arg a=b=c --debug";
+        let words = "server --cluster-init --kubelet-arg --max-pods=7 --disable traefik --kube-apiserver-arg a=b=c \
+            --kube-apiserver-arg --anonymous-auth false --kubelet-arg --pod-max-pids -1 \
+            --etcd-arg --election-timeout=5000 --debug";
         let flags = of_k3s(&Vec::from_iter(words.split(' ').map(str::to_owned)));
         let shown = Vec::from_iter(
             flags
@@ -181,6 +247,9 @@ mod tests {
             "nodeagent max-pods=7",
             "k3s disable=traefik",
             "apiserver a=b=c",
+            "apiserver anonymous-auth=false",
+            "nodeagent pod-max-pids=-1",
+            "k3s etcd-arg=true",
             "k3s debug=true",
         ];
         assert_eq!(shown, expected);

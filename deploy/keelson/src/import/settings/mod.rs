@@ -2,18 +2,24 @@
 
 mod components;
 mod flags;
+mod machine;
 mod network;
 mod registries;
+mod table;
+#[cfg(test)]
+mod tests;
 
 use std::path::{Path, PathBuf};
 
-use flags::{Flags, K3S};
+use flags::{Flags, K3S, Sources};
 use keelson_machine::cluster::Layout;
 use keelson_machine::{files, host};
 use keelson_objects::meta;
 use keelson_terminal::Result;
+pub use machine::users_manifests;
 use serde_json::{Value, json};
 
+use super::directories::Reserve;
 use super::object::{self, Object, text};
 use super::old::Old;
 use super::record;
@@ -26,6 +32,8 @@ pub struct Settings<'a> {
     /// cluster.
     files: Vec<(PathBuf, Vec<u8>)>,
     flags: Flags,
+    /// The address that kube-vip has given to the API.
+    virtual_ip: Option<String>,
     /// The arguments of `keelson up` or `join` for the flags that a component gets more than once.
     pub repeated: Vec<String>,
 }
@@ -40,19 +48,19 @@ impl<'a> Settings<'a> {
         objects: &[Object],
         report: &mut Report,
     ) -> Result<Self> {
-        let kubeadm = old.filter(|old| old.k3s.is_none());
-        let manifests = kubeadm
-            .iter()
-            .flat_map(|old| files::entries(&old.path("/etc/kubernetes/manifests")));
-        let manifests = Vec::from_iter(manifests.filter_map(|file| files::yaml(&file).ok()));
-        let mirrors = Vec::from_iter(
-            object::all(objects, "pods").filter(|pod| meta::namespace(pod) == "kube-system"),
-        );
-        let kubelet = match kubeadm {
-            Some(old) => files::yaml(&old.path("/var/lib/kubelet/config.yaml"))?,
-            None => kubelet_configuration(objects),
-        };
-        let flags = Flags::of(node, manifests.iter().chain(mirrors), &kubelet);
+        let sources = old.map_or_else(|| Ok(sources_in(objects)), machine::sources)?;
+        let mut flags = Flags::of(node, &sources)?;
+        // k3s uses these files if they exist.
+        let providers = layout.root().join("var/lib/rancher/credentialprovider");
+        if old.is_some() && flags.is_k3s && providers.join("config.yaml").exists() {
+            for (flag, name) in [("config", "config.yaml"), ("bin-dir", "bin")] {
+                let path = providers.join(name);
+                flags.add_default(
+                    K3S,
+                    &format!("image-credential-provider-{flag}={}", path.display()),
+                );
+            }
+        }
         // The old pods may have requested all of the node's memory.
         let config = json!({ "node-name": meta::name(node), "nodeagent": { "default-reserved-memory": "0" } });
         let mut settings = Self {
@@ -60,13 +68,15 @@ impl<'a> Settings<'a> {
             config,
             files: Vec::new(),
             flags,
+            virtual_ip: None,
             repeated: Vec::new(),
         };
         components::carry_over(&mut settings, binaries, old.is_some(), report);
         settings.add_runtimes(objects, report);
+        network::carry_node_ports(&mut settings);
         if let Some(old) = old {
-            settings.add_addresses(node);
-            settings.add_proxy(old);
+            settings.add_addresses(node, report);
+            machine::carry_over(&mut settings, old, report)?;
             registries::carry_over(&mut settings, old, meta::name(node), report)?;
         }
         Ok(settings)
@@ -88,10 +98,31 @@ impl<'a> Settings<'a> {
                 .into_iter()
                 .map(str::to_lowercase),
         );
+        // A node cannot join under a name that the API server has.
+        let others = object::all(objects, "nodes").map(meta::name);
+        let others = Vec::from_iter(others.filter(|name| *name != meta::name(node)));
+        names.retain(|name| !others.contains(&name.as_str()));
         names.sort();
         names.dedup();
         self.set("tls-san", Some(names).filter(|names| !names.is_empty()));
+        self.set("virtual-ip", self.virtual_ip.clone());
         network::carry_over(self, node, objects, report)
+    }
+
+    /// Returns true if the user runs the cluster's DNS server, which then stays.
+    pub fn has_own_dns(&self) -> bool {
+        self.flags.list("disable").contains(&"coredns")
+    }
+
+    pub fn domain(&self) -> &str {
+        self.config["cluster-domain"]
+            .as_str()
+            .unwrap_or("cluster.local")
+    }
+
+    /// Returns the room on the disk below which the node evicts pods.
+    pub fn reserve(&self) -> Reserve {
+        Reserve::of(self.flags.get("nodeagent", "eviction-hard"))
     }
 
     fn set(&mut self, key: &str, value: Option<impl Into<Value>>) {
@@ -109,7 +140,7 @@ impl<'a> Settings<'a> {
 
     /// A node that has the machine's usual address is given none, so that it can follow a change of
     /// that.
-    fn add_addresses(&mut self, node: &Value) {
+    fn add_addresses(&mut self, node: &Value, report: &mut Report) {
         let addresses = object::addresses(node);
         let is_usual = addresses
             .first()
@@ -118,18 +149,16 @@ impl<'a> Settings<'a> {
         for key in ["node-external-ip", "advertise-address"] {
             self.set(key, self.flags.get(K3S, key).map(str::to_owned));
         }
-    }
-
-    fn add_proxy(&mut self, old: &Old) {
-        let environment = files::text(&old.environment_file()).unwrap_or_default();
-        for (name, value) in environment.lines().filter_map(|line| line.split_once('=')) {
-            let key = match name.to_uppercase().trim_start_matches("CONTAINERD_") {
-                "HTTP_PROXY" => "http",
-                "HTTPS_PROXY" => "https",
-                "NO_PROXY" => "no-proxy",
-                _ => continue,
-            };
-            self.config["proxy"][key] = value.trim_matches(['\'', '"']).into();
+        let advertised = self.flags.get("apiserver", "advertise-address");
+        let advertised = advertised.filter(|address| !addresses.contains(address));
+        self.set("advertise-address", advertised.map(str::to_owned));
+        let of_flannel = meta::annotation(node, "flannel.alpha.coreos.com/public-ip");
+        if let Some(address) = of_flannel.filter(|address| !addresses.contains(address)) {
+            let advice = "from now on it goes by the node's own address. To keep that network, set node-ip first";
+            report.lose(
+                "flannel-iface",
+                format!("Pods' traffic goes by {address}; {advice}."),
+            );
         }
     }
 
@@ -151,9 +180,12 @@ impl<'a> Settings<'a> {
                 text(class, "/handler"),
             );
             if !users.is_empty() {
-                report.problems.insert(format!(
-                    "These pods wait until `runtimes` in config.yaml has {handler}: {users}."
-                ));
+                report.lose(
+                    "runtimes",
+                    format!(
+                        "These pods wait until `runtimes` in config.yaml has {handler}: {users}."
+                    ),
+                );
             }
         }
     }
@@ -185,133 +217,18 @@ impl<'a> Settings<'a> {
     }
 }
 
-/// Returns what kubeadm gives to the kubelets of all nodes, or null.
-fn kubelet_configuration(objects: &[Object]) -> Value {
-    let source = object::find(objects, "configmaps", "kube-system/kubelet-config")
-        .map(|it| text(it, "/data/kubelet"));
-    source
-        .and_then(|source| {
-            keelson_formats::yaml::from_slice(source.as_bytes(), &Default::default()).ok()
-        })
-        .unwrap_or_default()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Returns the configuration and the problems. Programs that succeed or fail stand in for the
-    /// components' check of their flags.
-    fn carried(node: &Value, objects: &[Object], registries: &str) -> Result<(Value, String)> {
-        let root = tempfile::tempdir().expect("a directory");
-        let layout = Layout::new(root.path());
-        for (path, text) in [
-            ("var/lib/rancher/k3s/agent/kubelet.kubeconfig", ""),
-            ("etc/rancher/k3s/registries.yaml", registries),
-            (
-                "etc/systemd/system/k3s.service.env",
-                "K3S_TOKEN='x'\nHTTPS_PROXY='http://proxy:3128'\n",
-            ),
-            ("raftstore", ""),
-        ] {
-            files::write(&root.path().join(path), text.as_bytes(), 0o600)?;
-        }
-        for (component, program) in [
-            ("nodeagent", "/bin/true"),
-            ("apiserver", "/bin/true"),
-            ("scheduler", "/bin/false"),
-        ] {
-            std::os::unix::fs::symlink(program, root.path().join(component)).expect("a link");
-        }
-        let (old, mut report) = (
-            Old::find(&layout, None)
-                .ok()
-                .filter(|_| !registries.is_empty()),
-            Report::default(),
-        );
-        let mut settings = Settings::of_machine(
-            &layout,
-            root.path(),
-            old.as_ref(),
-            node,
-            objects,
-            &mut report,
-        )?;
-        settings.add_cluster(node, objects, Vec::new(), &mut report)?;
-        settings.write()?;
-        let mut config = files::yaml(&layout.config_file())?;
-        config["credentials"] =
-            files::json(&layout.node_state("a").join("agent/config.json")).unwrap_or_default();
-        config["repeated"] = settings.repeated.into();
-        Ok((config, String::from_iter(report.problems)))
-    }
-
-    #[test]
-    fn the_settings_of_k3s_carry_over_or_are_named() -> Result<()> {
-        let words = "server --disable traefik,servicelb --flannel-backend wireguard-native --kubelet-arg max-pods=7 \
-            --kube-scheduler-arg odd=1 --etcd-s3 --cluster-cidr 10.1.0.0/16 --token ******** \
-            --kube-apiserver-arg claim=a=1 --kube-apiserver-arg claim=b=2";
-        let arguments = json!(Vec::from_iter(words.split(' '))).to_string();
-        let node = json!({ "metadata": { "name": "a", "annotations": { "k3s.io/node-args": arguments } } });
-        let registries = "\u{feff}mirrors:\r\n  docker.io: {endpoint: [m.test]}\r\n  quay.io: {endpoint: [m.test], rewrite: {a: b}}\r\n\
-            configs:\r\n  m.test: {auth: {username: me, password: 1234}}\r\n";
-        let (config, problems) = carried(&node, &[], registries)?;
-        for (pointer, expected) in [
-            ("/cluster-cidr", json!("10.1.0.0/16")),
-            ("/service-cidr", json!("10.43.0.0/16")),
-            ("/disable", json!(["load-balancer"])),
-            ("/encrypt-network", json!(true)),
-            (
-                "/repeated",
-                json!([
-                    "--flag=apiserver=--claim=a=1",
-                    "--flag=apiserver=--claim=b=2"
-                ]),
-            ),
-            ("/nodeagent/max-pods", json!("7")),
-            ("/proxy", json!({ "https": "http://proxy:3128" })),
-            (
-                "/registry-mirrors",
-                json!({ "docker.io": ["https://m.test"] }),
-            ),
-            ("/credentials/auths/m.test/auth", json!("bWU6MTIzNA==")),
-        ] {
-            assert_eq!(config.pointer(pointer), Some(&expected), "{pointer}");
-        }
-        assert!(
-            ["--odd of scheduler", "schedule backups", "quay.io"]
-                .iter()
-                .all(|it| problems.contains(it)),
-            "{problems}"
-        );
-        assert!(!problems.contains("token"), "{problems}");
-        Ok(())
-    }
-
-    #[test]
-    fn kubeadm_keeps_its_own_flags_and_its_cni_plugin() -> Result<()> {
-        let command = "kube-apiserver --service-cluster-ip-range=10.96.0.0/12 --authorization-mode=Node,RBAC --anonymous-auth=false \
-            --service-account-issuer=https://new --service-account-issuer=https://former --audit-policy-file=/etc/hosts";
-        let metadata = json!({ "namespace": "kube-system", "name": "cilium", "labels": { "component": "kube-apiserver" } });
-        let spec = json!({ "containers": [{ "command": Vec::from_iter(command.split(' ')) }] });
-        let objects =
-            [("pods", "v1"), ("daemonsets", "apps/v1")].map(|(resource, version)| Object {
-                resource: resource.to_owned(),
-                value: json!({ "apiVersion": version, "metadata": metadata, "spec": spec }),
-            });
-        let (config, problems) = carried(&json!({ "metadata": { "name": "a" } }), &objects, "")?;
-        assert_eq!(
-            config["apiserver"],
-            json!({ "anonymous-auth": false, "service-account-issuer": "https://new" })
-        );
-        assert_eq!(
-            config["disable"],
-            json!(["cni", "network-policy", "services", "load-balancer"])
-        );
-        assert!(
-            problems.contains("one issuer") && problems.contains("--audit-policy-file"),
-            "{problems}"
-        );
-        Ok(())
+/// Returns the settings that the old API shows, for a new machine.
+fn sources_in(objects: &[Object]) -> Sources {
+    let configuration = |key, pointer| {
+        let source = object::find(objects, "configmaps", key).map_or("", |it| text(it, pointer));
+        keelson_formats::yaml::from_slice(source.as_bytes(), &Default::default())
+            .unwrap_or_default()
+    };
+    let mirrors = object::all(objects, "pods").filter(|pod| meta::namespace(pod) == "kube-system");
+    Sources {
+        pods: mirrors.cloned().collect(),
+        kubelet: configuration("kube-system/kubelet-config", "/data/kubelet"),
+        kubelet_arguments: Vec::new(),
+        proxy: configuration("kube-system/kube-proxy", "/data/config.conf"),
     }
 }

@@ -4,9 +4,10 @@ use keelson_objects::meta;
 use keelson_terminal::{Error, Result};
 use serde_json::Value;
 
+use super::Settings;
 use super::flags::K3S;
-use super::{Settings, kubelet_configuration};
 use crate::import::object::{self, Object, items, text};
+use crate::import::plan::nodes::FLANNEL_BACKEND;
 use crate::import::report::Report;
 
 /// The DaemonSets of the CNI plugins that stay. They enforce policies of their own, which Keelson's
@@ -49,11 +50,8 @@ pub fn carry_over(
     }
     let dns = object::find(objects, "services", "kube-system/kube-dns")
         .map(|service| text(service, "/spec/clusterIP").to_owned());
-    let domain = of_k3s("cluster-domain", "cluster.local").or(
-        kubelet_configuration(objects)["clusterDomain"]
-            .as_str()
-            .map(str::to_owned),
-    );
+    let domain =
+        of_k3s("cluster-domain", "cluster.local").or(of_component("nodeagent", "cluster-domain"));
     let node_ports = flags
         .get(K3S, "service-node-port-range")
         .or(flags.get("apiserver", "service-node-port-range"));
@@ -86,6 +84,7 @@ pub fn carry_over(
     }
     let is_encrypted = flags
         .get(K3S, "flannel-backend")
+        .or(meta::annotation(node, FLANNEL_BACKEND))
         .is_some_and(|backend| backend.starts_with("wireguard"));
     let disabled = disabled_parts(settings, objects, report);
     values
@@ -94,6 +93,23 @@ pub fn carry_over(
     settings.set("encrypt-network", is_encrypted.then_some(true));
     settings.set("disable", Some(disabled).filter(|parts| !parts.is_empty()));
     Ok(())
+}
+
+/// Has node ports and load balancers respond at the addresses at which they did. Only in the mode
+/// nftables does kube-proxy default to the node's own, and ServiceLB never does.
+pub fn carry_node_ports(settings: &mut Settings<'_>) {
+    let flags = &settings.flags;
+    let either = |flag, field| {
+        flags
+            .get("nodeproxy", flag)
+            .or(flags.get("nodeproxy", field))
+    };
+    let is_nftables = either("proxy-mode", "mode") == Some("nftables");
+    let has_balancer = flags.is_k3s && !flags.list("disable").contains(&"servicelb");
+    let all = (has_balancer || !is_nftables).then_some("0.0.0.0/0,::/0");
+    if let Some(ranges) = either("nodeport-addresses", "nodePortAddresses").or(all) {
+        settings.config["nodeproxy"]["nodeport-addresses"] = ranges.into();
+    }
 }
 
 /// A built-in part is on only where the old cluster had its counterpart, so that nothing is served
@@ -138,6 +154,7 @@ fn disabled_parts(
             "network-policy",
             has_own_cni || is_set("disable-network-policy"),
         ),
+        ("dns", settings.has_own_dns()),
         ("services", has_own_cni && !has_proxy),
         (
             "load-balancer",
