@@ -112,7 +112,7 @@ impl Kernel {
             }
             written => written?,
         };
-        if layout.guards_loopback {
+        if layout.guards_loopback && !loopback::is_routed() {
             loopback::set_routed(true)?;
         }
         self.installed = Some(installed);
