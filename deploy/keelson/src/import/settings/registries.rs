@@ -19,7 +19,7 @@ use crate::import::record;
 use crate::import::report::Report;
 
 /// The agent reads these unless it is told others.
-const USUAL_DIRECTORIES: &str = "/etc/containerd/certs.d,/etc/docker/certs.d";
+const USUAL_DIRECTORIES: [&str; 2] = ["/etc/containerd/certs.d", "/etc/docker/certs.d"];
 /// With this flag, a registry that has an entry among the mirrors is never asked itself.
 const NO_FALLBACK: &str = "disable-default-registry-endpoint";
 
@@ -95,8 +95,12 @@ pub fn carry_over(
             content.into_bytes(),
         );
         let own = record::directory(settings.layout).join("certs.d");
-        settings.config["nodeagent"]["registry-config-path"] =
-            format!("{},{USUAL_DIRECTORIES}", own.display()).into();
+        // Each backup would warn of a directory that is missing.
+        let usual = USUAL_DIRECTORIES
+            .into_iter()
+            .filter(|it| Path::new(it).exists());
+        let all = usual.fold(own.display().to_string(), |all, it| format!("{all},{it}"));
+        settings.config["nodeagent"]["registry-config-path"] = all.into();
     }
     Ok(())
 }
