@@ -1,6 +1,8 @@
 //! Translates a KubeletConfiguration (kubelet.config.k8s.io/v1beta1) into the node agent's flags of
 //! the same meaning, for the agent's `--config` and for `keelson import`.
 
+#![forbid(unsafe_code)]
+
 use serde_json::Value;
 
 #[derive(Debug, thiserror::Error)]

@@ -60,7 +60,7 @@ async fn enlarge_log_pipe(socket: &Path) {
     let stream = tokio::net::UnixStream::connect(socket).await.ok();
     let pid = stream.and_then(|stream| stream.peer_cred().ok()?.pid());
     let log = pid.map(|pid| format!("/proc/{pid}/fd/2"));
-    if let Some(log) = log.and_then(|log| File::options().append(true).open(log).ok()) {
+    if let Some(log) = log.and_then(|log| File::open(log).ok()) {
         // It fails if the log is no pipe.
         let _ = fcntl(&log, FcntlArg::F_SETPIPE_SZ(PIPE_SIZE));
     }
