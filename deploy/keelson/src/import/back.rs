@@ -70,7 +70,7 @@ pub async fn go_back(layout: &Layout, mut record: Record, grace: u32) -> Result<
     let remedy = |error: Error| {
         let thaw = freeze::THAW_COMMAND;
         error.hint(format!(
-            "Keelson is gone and the volumes are back: check the old unit, and then type: {thaw}"
+            "Keelson is gone and the volumes are back: restart the old unit, and then type: {thaw}"
         ))
     };
     progress
