@@ -14,13 +14,19 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 /// The other servers are probed once the current one has not responded for this long.
 const PROBE_OTHERS_AFTER: Duration = Duration::from_millis(500);
 /// The current server may respond this much later than another one, because after an election all
 /// respond at about the same time.
 const TOLERATED_LAG: Duration = Duration::from_millis(250);
+/// The same after a failover. The client opens all its watches anew at the new server, so that one
+/// is slow while the one that it has left is idle. On a busy machine the client would otherwise
+/// move back and forth, and abandon every request.
+const TOLERATED_LAG_UNTIL_SETTLED: Duration = Duration::from_secs(3);
+/// The new server has settled once it has passed this many consecutive probes without delay.
+const PROBES_TO_SETTLE: u32 = 10;
 /// A round of probes ends without a failover if no other server responds within this time.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(2);
 /// After a failover, requests to the previous server get this long to finish.
@@ -38,6 +44,7 @@ pub struct Choice {
     all: Mutex<Vec<Arc<str>>>,
     current: watch::Sender<Arc<str>>,
     responses_of_first: AtomicU32,
+    probes_until_settled: AtomicU32,
 }
 
 impl Choice {
@@ -48,6 +55,7 @@ impl Choice {
             all: Mutex::default(),
             current,
             responses_of_first: AtomicU32::new(0),
+            probes_until_settled: AtomicU32::new(0),
         };
         choice.replace(urls);
         Some(choice)
@@ -150,6 +158,14 @@ impl Choice {
         current: &Arc<str>,
         responds: &Question<'_>,
     ) -> Option<Arc<str>> {
+        let (begun, unsettled) = (
+            Instant::now(),
+            self.probes_until_settled.load(Ordering::Relaxed),
+        );
+        let lag = match unsettled {
+            0 => TOLERATED_LAG,
+            _ => TOLERATED_LAG_UNTIL_SETTLED,
+        };
         let response_of = |url: Arc<str>| async move {
             if responds(url.clone()).await {
                 url
@@ -173,14 +189,22 @@ impl Choice {
                 }
             }
             let other = timeout(ROUND_TIMEOUT, others.next()).await.ok()??;
-            sleep(TOLERATED_LAG).await;
+            sleep(lag).await;
             Some(other)
         };
-        tokio::select! {
+        let target = tokio::select! {
             biased;
             () = own => None,
             other = other => other,
-        }
+        };
+        let is_still_busy = unsettled > 0 && begun.elapsed() >= PROBE_OTHERS_AFTER;
+        let unsettled = match target.is_some() || is_still_busy {
+            true => PROBES_TO_SETTLE,
+            false => unsettled.saturating_sub(1),
+        };
+        self.probes_until_settled
+            .store(unsettled, Ordering::Relaxed);
+        target
     }
 }
 
@@ -225,6 +249,22 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn a_server_is_not_left_for_the_work_that_a_failover_has_brought_it() {
+        let choice = three();
+        assert_eq!(&*after_a_probe(&choice, [1500, 1, NEVER]).await, "1");
+        for _ in 0..PROBES_TO_SETTLE {
+            assert_eq!(&*after_a_probe(&choice, [1500, 1, NEVER]).await, "1");
+            assert_eq!(&*after_a_probe(&choice, [1500, 2500, 1]).await, "1");
+        }
+        // One that hangs is left all the same.
+        assert_eq!(&*after_a_probe(&choice, [NEVER, NEVER, 1]).await, "2");
+        for _ in 0..PROBES_TO_SETTLE {
+            assert_eq!(&*after_a_probe(&choice, [NEVER, 1, 1]).await, "2");
+        }
+        assert_eq!(&*after_a_probe(&choice, [NEVER, 1, 1500]).await, "1");
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn the_nearest_is_gone_back_to_when_it_is_steady() {
         let choice = three();
         choice.pass_on("0");
@@ -251,13 +291,9 @@ mod tests {
     async fn a_server_that_was_just_starting_is_not_left() {
         for (starts_after, expected) in [(PROBE_OTHERS_AFTER / 2, "near"), (ROUND_TIMEOUT, "far")] {
             let choice = Choice::new(&["near".to_owned(), "far".to_owned()]).expect("two");
-            let started = tokio::time::Instant::now() + starts_after;
+            let started = Instant::now() + starts_after;
             choice
-                .look(&|url| {
-                    Box::pin(
-                        async move { &*url == "far" || tokio::time::Instant::now() >= started },
-                    )
-                })
+                .look(&|url| Box::pin(async move { &*url == "far" || Instant::now() >= started }))
                 .await;
             assert_eq!(&*choice.current(), expected);
         }
