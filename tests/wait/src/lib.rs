@@ -76,7 +76,8 @@ pub fn blocking_within<Seen: Outcome>(
     }
 }
 
-fn ran_out(what: &str, limit: Duration, error: &str) -> String {
+/// The message of a wait that has reached its limit.
+pub fn ran_out(what: &str, limit: Duration, error: &str) -> String {
     format!("{what}{RAN_OUT}{} s: {error}", limit.as_secs())
 }
 

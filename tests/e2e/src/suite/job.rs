@@ -61,6 +61,10 @@ impl Job {
                 read_outcome(line, &logs).filter(|it| self.names().contains(&it.name.as_str()))
             {
                 let outcome = outcome.on(runtime);
+                if outcome.verdict == Verdict::Failed {
+                    // The failure is reported whether or not this succeeds.
+                    let _ = record_load(&logs.join(format!("{}.top", outcome.name)));
+                }
                 println!("{outcome}");
                 outcomes.push(outcome);
             }
@@ -143,6 +147,15 @@ impl Job {
         }
         Ok(child.wait()?)
     }
+}
+
+/// Saves what uses the CPUs now, and how much of them the hypervisor withholds. The logs alone do
+/// not tell a slow machine from a process that spins.
+fn record_load(path: &Path) -> Result<ExitStatus> {
+    Ok(Command::new("top")
+        .args(["-b", "-c", "-i", "-n2", "-d1", "-w200"])
+        .stdout(File::create(path)?)
+        .status()?)
 }
 
 /// Reads `PASS name (1.0 s)` and `FAIL name (1.0 s): cause`, as `end-to-end` prints them.

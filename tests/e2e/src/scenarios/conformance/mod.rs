@@ -22,12 +22,14 @@ mod stage;
 mod tightened;
 mod watch;
 
-use std::thread;
-
-use keelson_harness::{Result, Scenario, catching, is_timeout};
+use keelson_harness::{Result, Scenario, catching, is_timeout, side_by_side};
 use stage::{Spec, Stage};
 
 use super::World;
+
+/// Four areas run at a time. More specs would finish no sooner on two CPUs, and each of their waits
+/// would come nearer to its limit.
+const SPECS_AT_ONCE: usize = 3;
 
 pub const SCENARIOS: [Scenario<World>; 13] = [
     Scenario::beside("conformance-of-resizing", |world| {
@@ -74,20 +76,12 @@ pub const SCENARIOS: [Scenario<World>; 13] = [
 
 /// Runs the specs of an area side by side, and fails with all that do not hold.
 fn enact(world: &World, area: &str, specs: &[Spec]) -> Result<()> {
-    let mut failures: Vec<String> = thread::scope(|scope| {
-        let start = |(number, &(name, run)): (usize, &Spec)| {
-            scope.spawn(move || {
-                let outcome =
-                    catching(|| run(&Stage::new(world, format!("conformance-{area}-{number}"))?));
-                outcome.err().map(|error| format!("{name}: {error}"))
-            })
-        };
-        let running: Vec<_> = specs.iter().enumerate().map(start).collect();
-        running
-            .into_iter()
-            .filter_map(|spec| spec.join().expect("its panic was caught"))
-            .collect()
+    let numbered = Vec::from_iter(specs.iter().enumerate());
+    let outcomes = side_by_side(SPECS_AT_ONCE, &numbered, |&(number, &(name, run))| {
+        let outcome = catching(|| run(&Stage::new(world, format!("conformance-{area}-{number}"))?));
+        outcome.err().map(|error| format!("{name}: {error}"))
     });
+    let mut failures = Vec::from_iter(outcomes.into_iter().flatten());
     println!(
         "conformance of {area}: {} of {} specs hold",
         specs.len() - failures.len(),

@@ -2,23 +2,25 @@
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read};
+use std::time::Instant;
 
 use keelson_harness::{Api, Result};
+use keelson_wait::{LIMIT, ran_out};
 use prost::Message;
 use serde_json::{Value, json};
 
 pub const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
-/// The server ends a watch after so many seconds, and with it a test that would never end.
-const LIMIT: u32 = 180;
 
 pub struct Watch {
     path: String,
+    opened: Instant,
     stream: Box<dyn BufRead>,
     in_protobuf: bool,
 }
 
 impl Watch {
-    /// `path` has a query.
+    /// `path` has a query. The server ends the watch after [`LIMIT`], and with it a test that would
+    /// never end.
     pub fn open(api: &Api, path: &str, in_protobuf: bool) -> Result<Self> {
         let accepted = [(
             "Accept",
@@ -28,9 +30,10 @@ impl Watch {
                 "application/json"
             },
         )];
+        let (opened, seconds) = (Instant::now(), LIMIT.as_secs());
         let (response, body) = api.begin(
             "GET",
-            &format!("{path}&watch=true&timeoutSeconds={LIMIT}"),
+            &format!("{path}&watch=true&timeoutSeconds={seconds}"),
             &accepted,
             &[],
         )?;
@@ -44,6 +47,7 @@ impl Watch {
         }
         Ok(Self {
             path: path.to_owned(),
+            opened,
             stream: Box::new(BufReader::new(body)),
             in_protobuf,
         })
@@ -52,7 +56,11 @@ impl Watch {
     /// The next change and its object. Of one in protobuf only some metadata are read.
     pub fn event(&mut self) -> Result<(String, Value)> {
         if self.stream.fill_buf()?.is_empty() {
-            return Err(format!("the watch of {} has ended", self.path).into());
+            let ended = format!("the watch of {} has ended", self.path);
+            return Err(match self.opened.elapsed() < LIMIT {
+                true => ended.into(),
+                false => ran_out("the next change", LIMIT, &ended).into(),
+            });
         }
         if !self.in_protobuf {
             let mut line = String::new();
