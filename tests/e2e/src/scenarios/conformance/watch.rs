@@ -2,14 +2,17 @@
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use keelson_harness::{Api, Result};
-use keelson_wait::{LIMIT, ran_out};
+use keelson_wait::ran_out;
 use prost::Message;
 use serde_json::{Value, json};
 
 pub const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
+/// The server ends a watch after this time, and with it a test that would never end. One watch
+/// spans what would be several waits elsewhere, such as eight pods of a Job in turn.
+const LIMIT: Duration = keelson_wait::LIMIT.saturating_mul(3);
 
 pub struct Watch {
     path: String,
@@ -19,8 +22,7 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// `path` has a query. The server ends the watch after [`LIMIT`], and with it a test that would
-    /// never end.
+    /// `path` has a query.
     pub fn open(api: &Api, path: &str, in_protobuf: bool) -> Result<Self> {
         let accepted = [(
             "Accept",
