@@ -68,6 +68,7 @@ impl Server {
             shared,
             admission: apiserver_admission::chain(),
             handlers: apiserver_handlers::all(),
+            lease_writes: Default::default(),
             metrics,
             limits,
         });

@@ -113,6 +113,7 @@ pub async fn run(
         shared: pipeline_parts.assemble(&options, registry, store, cache, authorizer),
         admission: apiserver_admission::configured_chain(admission),
         handlers: apiserver_handlers::all(),
+        lease_writes: Default::default(),
         metrics,
         limits: Limits::new(
             options.max_requests_inflight,

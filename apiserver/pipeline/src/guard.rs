@@ -6,8 +6,9 @@ use keelson_objects::status::{GroupResource, StatusError};
 use serde_json::Value;
 
 use super::Pipeline;
+use super::lease_writes::Version;
 
-const LEASES: GroupResource<'static> = GroupResource {
+pub(super) const LEASES: GroupResource<'static> = GroupResource {
     group: "coordination.k8s.io",
     resource: "leases",
 };
@@ -25,14 +26,19 @@ impl Pipeline {
             return Err(lost(guard));
         };
         let key = kind.storage_key(&guard.namespace, &guard.name);
-        if !fresh && let Some(entry) = self.cache.get(&kind, &guard.namespace, &guard.name) {
-            // A stale Lease only costs a second read.
-            if is_held(&entry.to_json(), guard) {
-                return Ok(Some(Condition {
-                    key,
-                    revision: entry.revision(),
-                }));
-            }
+        let written = self.lease_writes.settled(&key).await;
+        let cached = self.cache.get(&kind, &guard.namespace, &guard.name);
+        let cached = cached.map(|entry| Version {
+            revision: entry.revision(),
+            json: entry.to_json(),
+        });
+        let known = written.into_iter().chain(cached);
+        // A stale Lease only costs a second read.
+        if !fresh
+            && let Some(Version { revision, json }) = known.max_by_key(|lease| lease.revision)
+            && is_held(&json, guard)
+        {
+            return Ok(Some(Condition { key, revision }));
         }
         match self.store.get(&key).await?.0 {
             Some(Stored {

@@ -21,6 +21,7 @@ mod delete_options;
 mod essential;
 mod guard;
 mod heartbeat;
+mod lease_writes;
 mod limits;
 mod metadata;
 pub mod metrics;
@@ -55,6 +56,7 @@ pub use codec::{BODY_LIMIT, DEPTH_LIMIT, PATCH_TYPES, conform, schema_node_of};
 pub use collection::concurrent_deletes;
 use futures::future::BoxFuture;
 use keelson_objects::status::StatusError;
+pub use lease_writes::LeaseWrites;
 pub use limits::Limits;
 pub use requests::admission_chain;
 
@@ -66,6 +68,7 @@ pub struct Pipeline {
     pub handlers: Handlers,
     pub limits: Limits,
     pub metrics: Metrics,
+    pub lease_writes: LeaseWrites,
 }
 
 /// The registry, the cache and what else it stands on are the pipeline's own.

@@ -14,6 +14,8 @@ use keelson_objects::status::StatusError;
 use serde_json::Value;
 
 use super::essential::is_essential;
+use super::guard::LEASES;
+use super::lease_writes::Version;
 use super::{Pipeline, author, capacity, trace};
 
 /// How often the Lease of a guard may turn out to be renewed meanwhile.
@@ -117,12 +119,12 @@ impl Pipeline {
             Some(value) => Some(converted::written(kind, value, trace.as_deref()).await?).unzip(),
             None => (None, None),
         };
-        let guard = self.guard_condition(request.guard.as_ref(), false).await?;
         let key = kind.storage_key(namespace, name);
         let lease = match kind.time_to_live {
             Some(time) if value.is_some() => self.store.lease(time).await?,
             _ => 0,
         };
+        let guard = self.guard_condition(request.guard.as_ref(), false).await?;
         let texts = shown.as_ref().zip(stored.as_ref());
         let relative_key = || kind.relative_key(namespace, name);
         let handover = value
@@ -225,12 +227,25 @@ impl Pipeline {
         author: Option<&Author>,
         class: Class,
     ) -> Result<Outcome, StatusError> {
+        let lease_write = (request.kind.as_group_resource() == LEASES)
+            .then(|| self.lease_writes.begin(&write.key))
+            .flatten();
         let committed = async {
-            match class {
+            let outcome = match class {
                 Class::Renewal => self.store.commit_renewal(write).await,
                 Class::Essential => self.store.commit_essential(write, author).await,
                 Class::Ordinary => self.store.commit_by(write, author).await,
+            };
+            if let Some(lease_write) = lease_write
+                && let Some(json) = write.value.clone()
+                && let Ok(Outcome::Committed {
+                    revision,
+                    is_certain: true,
+                }) = outcome
+            {
+                lease_write.committed(Version { revision, json });
             }
+            outcome
         };
         if matches!(class, Class::Renewal)
             || !request.kind.traced
