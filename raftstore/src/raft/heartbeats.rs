@@ -1,9 +1,8 @@
 //! Heartbeats to a member whose round trip is longer than the heartbeat interval.
 //!
-//! openraft gives a heartbeat up after one interval, and a leader takes no writes unless a quorum
-//! has acknowledged something lately. A leader that needs a distant voter would therefore never
-//! write again after a pause. Here a heartbeat stays in flight when openraft gives up, and its
-//! response stands in for that of a later one.
+//! openraft sends no heartbeat until the last one has returned, and a leader takes no writes unless
+//! a quorum has acknowledged something lately. Here a heartbeat returns after one interval at the
+//! latest. It stays in flight, and its response stands in for that of a later one.
 //!
 //! That prolongs the leader's lease by one round trip. The lease only decides whether the leader
 //! accepts proposals and rejects candidates. Commits count stored entries, and reads are confirmed
@@ -14,7 +13,7 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
-use openraft::errors::RPCError;
+use openraft::errors::{NetworkError, RPCError};
 use openraft::raft::{AppendError, AppendResult};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
@@ -49,7 +48,7 @@ pub struct Heartbeats(FuturesUnordered<BoxFuture<'static, (Heartbeat, Option<Res
 
 impl Heartbeats {
     /// Makes the `call`. Returns its response, or after half of the interval a late response to an
-    /// earlier call. The caller sets the timeout.
+    /// earlier call, or after the whole interval an error.
     pub async fn send(
         &mut self,
         current: Heartbeat,
@@ -72,7 +71,10 @@ impl Heartbeats {
                 () = sleep_until(current.sent + interval / 2), if late.is_some() => {
                     return late.expect("the branch is only enabled with a response");
                 }
-                else => std::future::pending().await,
+                () = sleep_until(current.sent + interval) => {
+                    let error = NetworkError::from_string("no response within the interval");
+                    return Err(RPCError::Network(error));
+                }
             }
         }
     }
@@ -95,8 +97,8 @@ mod tests {
             tokio::time::sleep(round_trip).await;
             Ok(Ok(None))
         };
-        let response =
-            tokio::time::timeout(INTERVAL, heartbeats.send(heartbeat, INTERVAL, call)).await;
+        let response = heartbeats.send(heartbeat, INTERVAL, call).await;
+        assert!(heartbeat.sent.elapsed() <= INTERVAL);
         sleep_until(heartbeat.sent + INTERVAL).await;
         response.is_ok()
     }

@@ -307,7 +307,7 @@ impl PeerNetwork {
         }
     }
 
-    /// Sends a heartbeat that outlives its caller: see [`heartbeats`].
+    /// Sends a heartbeat that may outlive this call: see [`heartbeats`].
     async fn heartbeat(
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
