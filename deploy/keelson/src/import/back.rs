@@ -64,7 +64,7 @@ pub async fn go_back(layout: &Layout, mut record: Record, grace: u32) -> Result<
         }
         let api = source::connect(&old.admin_kubeconfig()).await?;
         source::wait_until_served(&api).await?;
-        freeze::thaw(&api).await?;
+        freeze::thaw(old, &api).await?;
         source::uncordon(&api, &record.cordoned).await
     };
     let remedy = |error: Error| {

@@ -73,10 +73,22 @@ pub async fn freeze(old: &Old, api: &Remote) -> Result<()> {
             Err((_, error)) => return Err(Error::tried("make the old cluster read-only", error)),
         }
     }
-    retry(TIMEOUT, POLL, async || {
-        require_denial(is_frozen(api).await?)
-    })
-    .await?;
+    let error = || {
+        Error::new("an old API server still takes writes")
+            .hint("check that its admission plugin ValidatingAdmissionPolicy is on")
+    };
+    wait_until_all_agree(old, api, true, error).await
+}
+
+/// Waits until each API server that can be reached denies writes, or until each takes them.
+async fn wait_until_all_agree(
+    old: &Old,
+    api: &Remote,
+    frozen: bool,
+    error: fn() -> Error,
+) -> Result<()> {
+    let require = |is_frozen: bool| (is_frozen == frozen).ok_or_else(error);
+    retry(TIMEOUT, POLL, async || require(is_frozen(api).await?)).await?;
     let servers: Value = api
         .get("/api/v1/namespaces/default/endpoints/kubernetes")
         .await?;
@@ -90,21 +102,13 @@ pub async fn freeze(old: &Old, api: &Remote) -> Result<()> {
         };
         let server = SocketAddr::new(address, port).to_string();
         let api = source::connect_at(old, files::yaml(&old.admin_kubeconfig())?, &server).await?;
-        // A server that is down reads the policy before it admits anything.
+        // A server that is down reads the policies before it admits anything.
         retry(TIMEOUT, POLL, async || {
-            require_denial(is_frozen(&api).await.unwrap_or(true))
+            require(is_frozen(&api).await.unwrap_or(frozen))
         })
         .await?;
     }
     Ok(())
-}
-
-fn require_denial(is_frozen: bool) -> Result<()> {
-    let error = || {
-        Error::new("an old API server still takes writes")
-            .hint("check that its admission plugin ValidatingAdmissionPolicy is on")
-    };
-    is_frozen.ok_or_else(error)
 }
 
 async fn is_frozen(api: &Remote) -> Result<bool> {
@@ -113,21 +117,24 @@ async fn is_frozen(api: &Remote) -> Result<bool> {
     Ok(post(api, path, &trial).await?.status() == StatusCode::FORBIDDEN)
 }
 
-/// Undoes [`freeze`], as far as that has come, and returns once this server takes writes.
-pub async fn thaw(api: &Remote) -> Result<()> {
-    for resource in [BINDINGS, POLICIES] {
-        let path = format!("/apis/{VERSION}/{resource}/{NAME}");
-        let response = api.send(Method::DELETE, &path, HeaderMap::new(), Vec::new());
-        match with_status(&path, response.await?).await {
-            Ok(_) | Err((StatusCode::NOT_FOUND, _)) => {}
-            Err((_, error)) => {
-                return Err(error.hint(format!("the old cluster may be read-only: {THAW_COMMAND}")));
-            }
+/// Undoes [`freeze`], as far as that has come, and returns once the servers take writes.
+pub async fn thaw(old: &Old, api: &Remote) -> Result<()> {
+    delete(api, BINDINGS).await?;
+    // An API server that starts compiles the policies, and only then subscribes to their changes
+    // (`policySource.Run`). If the last object goes in between, it enforces the policy until it
+    // restarts. An object that is left is announced to it, and makes it compile again.
+    let error = || Error::new("an old API server still denies writes");
+    wait_until_all_agree(old, api, false, error).await?;
+    delete(api, POLICIES).await
+}
+
+async fn delete(api: &Remote, resource: &str) -> Result<()> {
+    let path = format!("/apis/{VERSION}/{resource}/{NAME}");
+    let response = api.send(Method::DELETE, &path, HeaderMap::new(), Vec::new());
+    match with_status(&path, response.await?).await {
+        Ok(_) | Err((StatusCode::NOT_FOUND, _)) => Ok(()),
+        Err((_, error)) => {
+            Err(error.hint(format!("the old cluster may be read-only: {THAW_COMMAND}")))
         }
     }
-    let takes_writes = async || match is_frozen(api).await? {
-        true => Err(Error::new("the old cluster still denies writes")),
-        false => Ok(()),
-    };
-    retry(TIMEOUT, POLL, takes_writes).await
 }

@@ -87,7 +87,7 @@ async fn reopen(record: &Record) -> Result<()> {
     old.start()?;
     let api = source::connect(&old.admin_kubeconfig()).await?;
     source::wait_until_served(&api).await?;
-    freeze::thaw(&api).await
+    freeze::thaw(old, &api).await
 }
 
 /// Does all that leaves the old cluster serving. Returns `None` after a dry run.
