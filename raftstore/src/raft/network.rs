@@ -274,6 +274,24 @@ fn no_response() -> RPCError<TypeConfig> {
     ))
 }
 
+fn with_timeout<T>(message: T, timeout: Duration) -> tonic::Request<T> {
+    let mut request = tonic::Request::new(message);
+    request.set_timeout(timeout);
+    request
+}
+
+/// Ends a call that has waited for more than one attempt to connect, which openraft does not do.
+/// The request's own `timeout` begins only when the channel is ready, so the calls to a member that
+/// is cut off would pile up.
+async fn bounded<T>(
+    timeout: Duration,
+    call: impl Future<Output = Result<tonic::Response<T>, Status>>,
+) -> Result<T, RPCError<TypeConfig>> {
+    let response = tokio::time::timeout(CONNECT_TIMEOUT + timeout, call).await;
+    let response = response.unwrap_or_else(|_| Err(Status::unavailable("no connection in time")));
+    Ok(response.map_err(to_rpc_error)?.into_inner())
+}
+
 impl PeerNetwork {
     fn client(&self) -> Result<RaftClient<PeerChannel>, RPCError<TypeConfig>> {
         self.dial().map_err(to_rpc_error)
@@ -446,16 +464,10 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let mut request = tonic::Request::new(self.vote_request(&rpc));
-        request.set_timeout(option.soft_ttl() + self.dialer.allowance());
-        vote_response(
-            self.client()?
-                .vote(request)
-                .await
-                .map_err(to_rpc_error)?
-                .into_inner(),
-        )
-        .map_err(malformed)
+        let timeout = option.soft_ttl() + self.dialer.allowance();
+        let request = with_timeout(self.vote_request(&rpc), timeout);
+        let response = bounded(timeout, self.client()?.vote(request)).await?;
+        vote_response(response).map_err(malformed)
     }
 
     async fn pre_vote(
@@ -463,16 +475,10 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let mut request = tonic::Request::new(self.vote_request(&rpc));
-        request.set_timeout(option.soft_ttl() + self.dialer.allowance());
-        vote_response(
-            self.client()?
-                .pre_vote(request)
-                .await
-                .map_err(to_rpc_error)?
-                .into_inner(),
-        )
-        .map_err(malformed)
+        let timeout = option.soft_ttl() + self.dialer.allowance();
+        let request = with_timeout(self.vote_request(&rpc), timeout);
+        let response = bounded(timeout, self.client()?.pre_vote(request)).await?;
+        vote_response(response).map_err(malformed)
     }
 
     async fn full_snapshot(
@@ -519,19 +525,15 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         request: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let mut message = tonic::Request::new(wire::TransferLeaderRequest {
+        let message = wire::TransferLeaderRequest {
             cluster_id: self.dialer.cluster_id,
             from_leader: Some(vote_to_wire(request.from_leader())),
             target: *request.to_node_id(),
             last_log_id: request.last_log_id().map(log_id_to_wire),
-        });
-        message.set_timeout(option.soft_ttl());
-        let response = self
-            .client()?
-            .transfer_leader(message)
-            .await
-            .map_err(to_rpc_error)?
-            .into_inner();
+        };
+        let timeout = option.soft_ttl();
+        let request = with_timeout(message, timeout);
+        let response = bounded(timeout, self.client()?.transfer_leader(request)).await?;
         if !response.rejected.is_empty() {
             tracing::info!(
                 reason = response.rejected,
@@ -567,15 +569,43 @@ mod tests {
         }
     }
 
-    #[tokio::test]
-    async fn a_member_that_is_away_is_not_dialed_before_there_is_something_to_send() {
-        let dialed = Arc::new(AtomicU32::new(0));
-        let mut dialer = Dialer::with_connector(1, Arc::new(Nobody(dialed.clone())));
+    /// A network that drops every packet.
+    struct Silence;
+
+    impl Connect for Silence {
+        fn channel(&self, _: &str) -> Result<PeerChannel, Status> {
+            let call = |_: http::Request<Body>| std::future::pending();
+            Ok(BoxCloneSyncService::new(tower::service_fn(call)))
+        }
+    }
+
+    async fn client_in(network: impl Connect) -> PeerNetwork {
         let peer = Peer {
             name: "m2".to_owned(),
             urls: vec!["http://m2".to_owned()],
         };
-        let mut network = dialer.new_client(2, &peer).await;
+        let mut dialer = Dialer::with_connector(1, Arc::new(network));
+        dialer.new_client(2, &peer).await
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn calls_to_a_member_that_is_cut_off_end() {
+        let mut network = client_in(Silence).await;
+        let ttl = Duration::from_millis(100);
+        let vote = || VoteRequest::new(Vote::new(1, 1), None);
+        let calls = async {
+            let option = || RPCOption::new(ttl);
+            assert!(network.vote(vote(), option()).await.is_err());
+            assert!(network.pre_vote(vote(), option()).await.is_err());
+        };
+        let limit = 2 * (CONNECT_TIMEOUT + ttl);
+        assert!(tokio::time::timeout(limit, calls).await.is_ok());
+    }
+
+    #[tokio::test]
+    async fn a_member_that_is_away_is_not_dialed_before_there_is_something_to_send() {
+        let dialed = Arc::new(AtomicU32::new(0));
+        let mut network = client_in(Nobody(dialed.clone())).await;
         let option = || RPCOption::new(Duration::from_millis(100));
         // The input is silent as long as openraft holds back.
         let silent = network.stream_append(futures::stream::pending(), option());
