@@ -11,7 +11,7 @@ use keelson_cli::explain::why;
 use keelson_machine::cluster::{Cluster, Layout};
 use keelson_machine::store::records;
 use keelson_membership::duplicate;
-use keelson_supervisor::{hangs, runtime};
+use keelson_supervisor::{ends, hangs, runtime};
 use keelson_terminal::{Error, Result, output};
 use serde_json::Value;
 pub use support::{print_machine_entries, support};
@@ -46,6 +46,7 @@ async fn why_with_notes(target: &Target, options: &why::Options) -> Result<()> {
                 .unwrap_or(error);
             return Err(error
                 .listing(hangs::notes::hanging(layout))
+                .listing(ends::repeated(layout))
                 .listing(disks::without_inodes(layout, &cluster.node_names())));
         }
     };
@@ -57,19 +58,20 @@ async fn why_with_notes(target: &Target, options: &why::Options) -> Result<()> {
             records::problems(&layout, &cluster),
             integrity::problems(&layout, &cluster),
         ];
-        // The Node's conditions tell of hangs too, but later, and only while the store takes
-        // writes.
-        let mut hangs = [
+        // The Node's conditions tell of hangs and ends too, but later, and only while the store
+        // takes writes.
+        let mut processes = [
             hangs::notes::hanging(&layout),
             hangs::notes::replaced(&layout),
+            ends::recent(&layout),
         ]
         .concat();
-        hangs.retain(|line| !told.contains(line));
+        processes.retain(|line| !told.contains(line));
         let inodes = disks::without_inodes(&layout, &cluster.node_names());
         let problems =
             problems
                 .into_iter()
-                .chain([runtime::problems(&layout, &cluster), hangs, inodes]);
+                .chain([runtime::problems(&layout, &cluster), processes, inodes]);
         let problems = problems
             .flatten()
             .map(|problem| format!("On this machine, {problem}."));

@@ -20,7 +20,7 @@ use keelson_process::version;
 use keelson_questions::findings::Finding;
 use keelson_supervisor::daemon::conditions::{Condition, POD_TRAFFIC_BLOCKED, PROCESS_HUNG};
 use keelson_supervisor::daemon::pod_traffic;
-use keelson_supervisor::{hangs, manifests};
+use keelson_supervisor::{ends, hangs, manifests};
 use keelson_terminal::output::Format;
 use keelson_terminal::{Error, Result, output};
 use serde::Serialize;
@@ -141,6 +141,7 @@ pub async fn status(layout: &Layout, format: Format) -> Result<()> {
     }
     status.of_cluster.extend(hangs::notes::hanging(layout));
     status.notes.extend(hangs::notes::replaced(layout));
+    status.notes.extend(ends::recent(layout));
     status
         .problems
         .extend(doctor::disks::without_inodes(layout, &cluster.node_names()));

@@ -213,6 +213,11 @@ impl Layout {
             .join(format!("{process}.actors"))
     }
 
+    /// Where the supervisor notes that a process has crashed or was killed.
+    pub fn ends(&self, process: &str) -> PathBuf {
+        self.hangs(process).with_extension("ends")
+    }
+
     /// Where the supervisor notes that a process hangs or has hung.
     pub fn hangs(&self, process: &str) -> PathBuf {
         self.runtime()

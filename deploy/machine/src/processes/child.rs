@@ -1,5 +1,6 @@
 //! One running process: started here, or found again.
 
+use std::fmt;
 use std::os::fd::{AsFd, AsRawFd, FromRawFd, OwnedFd};
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
@@ -22,6 +23,32 @@ use crate::files;
 use crate::plan::ProcessSpec;
 
 const DUMP_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How a process has ended.
+#[derive(Clone, Copy)]
+pub enum End {
+    Exited(i32),
+    Killed(Signal),
+    /// The kernel tells only the parent.
+    Unknown,
+}
+
+impl End {
+    /// Returns true if the process has ended as it does when it is asked to.
+    pub fn is_orderly(self) -> bool {
+        matches!(self, End::Exited(0) | End::Killed(Signal::SIGTERM))
+    }
+}
+
+impl fmt::Display for End {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            End::Exited(code) => write!(formatter, "exited with code {code}"),
+            End::Killed(signal) => write!(formatter, "was killed by {signal}"),
+            End::Unknown => formatter.write_str("ended"),
+        }
+    }
+}
 
 pub struct Child {
     pid: Pid,
@@ -174,23 +201,18 @@ impl Child {
         SocketStore::from_descriptor(unsafe { OwnedFd::from_raw_fd(copy) })
     }
 
-    /// Waits for the end; says how it ended where the kernel tells (it does for children).
-    pub async fn ended(&self) -> String {
-        match self.wait().await {
-            Ok(WaitStatus::Exited(_, code)) => format!("exited with code {code}"),
-            Ok(WaitStatus::Signaled(_, signal, _)) => format!("was killed by {signal}"),
-            _ => "ended".to_owned(),
+    pub async fn ended(&self) -> End {
+        let _ = self.descriptor.readable().await;
+        match waitpid(self.pid, Some(WaitPidFlag::WNOHANG)) {
+            Ok(WaitStatus::Exited(_, code)) => End::Exited(code),
+            Ok(WaitStatus::Signaled(_, signal, _)) => End::Killed(signal),
+            _ => End::Unknown,
         }
     }
 
     /// Waits for the end of a child, and returns true if it has exited with code 0.
     pub async fn succeeds(&self) -> bool {
-        matches!(self.wait().await, Ok(WaitStatus::Exited(_, 0)))
-    }
-
-    async fn wait(&self) -> nix::Result<WaitStatus> {
-        let _ = self.descriptor.readable().await;
-        waitpid(self.pid, Some(WaitPidFlag::WNOHANG))
+        matches!(self.ended().await, End::Exited(0))
     }
 
     /// Asks the process to end, and kills it if it has not done so in time.

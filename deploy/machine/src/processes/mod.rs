@@ -12,6 +12,6 @@ mod record;
 pub mod supervisor;
 pub mod unit;
 
-pub use child::Child;
+pub use child::{Child, End};
 pub use ending::{GRACE, end_if_outdated, end_of_kind, end_process, kill_process};
 pub use record::{Presence, Record, start_time};

@@ -10,6 +10,7 @@ use keelson_machine::cluster::{Cluster, Layout};
 use keelson_terminal::{Result, in_time};
 use serde_json::json;
 
+use crate::ends;
 use crate::hangs::notes;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -28,6 +29,10 @@ pub const PROCESS_HUNG: Condition = Condition {
 const PROCESS_REPLACED: Condition = Condition {
     kind: "ProcessReplaced",
     reason: "NoProgress",
+};
+const PROCESS_RESTARTING: Condition = Condition {
+    kind: "ProcessRestarting",
+    reason: "RepeatedEnds",
 };
 
 pub struct Condition {
@@ -104,21 +109,22 @@ pub(super) async fn annotate(
     Ok(())
 }
 
-/// Never returns.
-pub(super) async fn report_hangs(layout: &Layout, cluster: &Cluster) {
+/// Reports the processes that hang, were replaced, or end again and again. Never returns.
+pub(super) async fn report_processes(layout: &Layout, cluster: &Cluster) {
     loop {
-        let [hanging, replaced] =
-            [notes::hanging(layout), notes::replaced(layout)].map(|lines| lines.join(". "));
+        let [hanging, replaced, restarting] =
+            [notes::hanging, notes::replaced, ends::repeated].map(|lines| lines(layout).join(". "));
         let reported = async {
             PROCESS_HUNG.set(layout, cluster, &hanging).await?;
-            PROCESS_REPLACED.set(layout, cluster, &replaced).await
+            PROCESS_REPLACED.set(layout, cluster, &replaced).await?;
+            PROCESS_RESTARTING.set(layout, cluster, &restarting).await
         };
         let pause = match reported.await {
             Ok(()) if !hanging.is_empty() => RETRY,
-            Ok(()) if !replaced.is_empty() => RECHECK,
+            Ok(()) if !replaced.is_empty() || !restarting.is_empty() => RECHECK,
             Ok(()) => Duration::MAX,
             Err(error) => {
-                tracing::debug!(%error, "the nodes do not show yet whether a process hangs");
+                tracing::debug!(%error, "the nodes do not show yet whether a process hangs or ends");
                 RETRY
             }
         };

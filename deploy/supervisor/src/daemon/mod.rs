@@ -122,7 +122,7 @@ async fn supervise(layout: Layout, backups: Backups) -> Result<()> {
             () = supervised!("revocations", handover::keep_copy(&layout, &cluster)), if has_real_store && !lacks_revocations => false,
             () = supervised!("server-list", surveillance::keep(&layout, &cluster)) => false,
             () = supervised!("firewall", pod_traffic::keep(&layout, &cluster, address)), if has_pods => false,
-            () = supervised!("hang-reports", conditions::report_hangs(&layout, &cluster)), if has_pods => false,
+            () = supervised!("process-reports", conditions::report_processes(&layout, &cluster)), if has_pods => false,
             () = supervised!("incarnation", incarnation::keep(&layout, &cluster)), if !cluster.is_trial => false,
             () = supervised!("trial-relay", trial_relay::relay(&cluster)), if cluster.is_trial => false,
         };

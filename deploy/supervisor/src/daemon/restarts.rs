@@ -4,6 +4,7 @@ use std::fs::OpenOptions;
 use std::time::Duration;
 
 use futures::FutureExt as _;
+use futures::future::FusedFuture as _;
 use keelson_machine::cluster::Layout;
 use keelson_machine::files;
 use keelson_machine::plan::{ProcessSpec, Stage, gateway};
@@ -14,8 +15,8 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::stopping::note_stop;
-use crate::hangs;
 use crate::runtime::{self, images};
+use crate::{ends, hangs};
 
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
 /// A process that ran this long was well: its next restart is quick again.
@@ -114,6 +115,7 @@ async fn keep_running(
 ) {
     let (mut restarts, mut quick_ends) = (0, 0);
     let mut sockets = None;
+    ends::forget(&layout, &spec.name);
     loop {
         // Before each start, since even one that has failed may have left a process.
         let found = Child::adopt(&layout, &spec);
@@ -146,15 +148,18 @@ async fn keep_running(
             Ok(child) => {
                 let mut check = tokio::time::interval(LOG_CHECK);
                 let mut hung = std::pin::pin!(hangs::kill_when_hung(&layout, &spec, &child).fuse());
-                let outcome = loop {
+                let (outcome, is_orderly) = loop {
                     tokio::select! {
                         // What is known of a hang is kept before the end that follows it is seen.
                         biased;
                         () = &mut hung => {}
-                        outcome = child.ended() => break outcome,
+                        end = child.ended() => match hung.is_terminated() {
+                            true => break ("hung and was killed".to_owned(), false),
+                            false => break (end.to_string(), end.is_orderly()),
+                        },
                         () = replaced(&layout, &spec) => {
                             child.stop(GRACE).await;
-                            break "its binary was replaced".to_owned();
+                            break ("its binary was replaced".to_owned(), true);
                         }
                         _ = check.tick() => bound_log(&layout, &spec.name),
                         () = stopping(&mut stages, spec.stage) => {
@@ -177,6 +182,9 @@ async fn keep_running(
                     outcome,
                     "process ended; starting it again"
                 );
+                if !is_orderly {
+                    ends::record(&layout, &spec.name, outcome);
+                }
             }
         }
         quick_ends = if since.elapsed() > STEADY {
