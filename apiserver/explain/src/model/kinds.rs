@@ -1,5 +1,7 @@
 //! All kinds but the pod.
 
+use std::collections::BTreeSet;
+
 use apiserver_validation::fields::Fields;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -12,6 +14,7 @@ use serde_json::Value;
 use super::pod::{Amounts, Pod, PodSpec, Resources, Source, Taint};
 use super::{
     Condition, Conditions, LabelSelector, Meta, Object, PortRef, Reference, Stored, Texts, Time,
+    non_empty,
 };
 
 objects! {
@@ -199,21 +202,28 @@ impl Route {
         })
     }
 
-    /// Returns the name and the port of each Service behind an Ingress.
-    pub fn backends(&self) -> impl Iterator<Item = (&str, String)> {
-        let all = self
-            .paths()
-            .map(|path| &path.backend)
+    /// Returns the namespace, the name and the port of each Service that gets requests.
+    pub fn backends(&self) -> BTreeSet<(&str, &str, String)> {
+        let of_paths = self.paths().map(|path| &path.backend);
+        let services = of_paths
             .chain([&self.spec.default_backend])
             .flat_map(|it| &it.service);
-        all.map(|it| {
+        let of_ingress = services.map(|BackendService { name, port }| {
+            let number = port.number.map(|number| number.to_string());
             (
-                &*it.name,
-                it.port
-                    .number
-                    .map_or_else(|| it.port.name.clone(), |number| number.to_string()),
+                &*self.namespace,
+                &**name,
+                number.unwrap_or(port.name.clone()),
             )
-        })
+        });
+        let references = self.spec.rules.iter().flat_map(|rule| &rule.backend_refs);
+        let of_route = references
+            .filter(|it| matches!(&*it.kind, "" | "Service") && it.weight != Some(0))
+            .map(|it| {
+                let namespace = non_empty(&it.namespace).unwrap_or(&self.namespace);
+                (namespace, &*it.name, it.port.to_string())
+            });
+        of_ingress.chain(of_route).collect()
     }
 
     pub fn hosts(&self) -> impl Iterator<Item = &String> {

@@ -47,7 +47,7 @@ parts! {
         initial_delay_seconds: i64, period_seconds: i64, failure_threshold: i64, timeout_seconds: i64,
     }
     Exec { command: Vec<String> }
-    Target { port: PortRef, path: String }
+    Target { port: PortRef, path: String, scheme: String }
 
     Volume {
         name: String, config_map: Option<Box<Source>>, secret: Option<Box<Source>>, projected: Projected,
@@ -313,6 +313,15 @@ impl Probe {
 impl Container {
     pub fn words(&self) -> impl Iterator<Item = &str> {
         self.command.iter().chain(&self.args).map(String::as_str)
+    }
+
+    pub fn probes(&self) -> impl Iterator<Item = &Probe> {
+        let all = [
+            &self.startup_probe,
+            &self.liveness_probe,
+            &self.readiness_probe,
+        ];
+        all.into_iter().filter_map(Option::as_deref)
     }
 
     /// Returns the command, the arguments and the values of the variables.

@@ -84,7 +84,7 @@ fn ingress(world: &mut World, ingress: &Value) {
         ingress,
         "whether another namespace has one of its hosts",
     );
-    for (name, port) in route.backends() {
+    for (_, name, port) in route.backends() {
         let service = Ref::new("Service", &route.namespace, name);
         let lack = match world.get(SERVICES, &service) {
             Lookup::Missing => "does not exist".to_owned(),

@@ -35,8 +35,9 @@ use crate::paths::Survey;
 const AGENT_TIMEOUT: Duration = Duration::from_secs(3);
 const STORE_TIMEOUT: Duration = Duration::from_secs(5);
 const SCHEDULER_TIMEOUT: Duration = Duration::from_secs(10);
-const LOG_LINES: i64 = 5;
-const MAX_LOG_BYTES: usize = 16 << 10;
+/// An error may be followed by a long stack trace.
+const LOG_LINES: i64 = 100;
+const MAX_LOG_BYTES: usize = 512 << 10;
 const MAX_LINE_LENGTH: usize = 300;
 
 /// This is all the I/O of `why`, so its tests need no cluster. `None` means that something cannot

@@ -85,6 +85,15 @@ impl Change {
             .any(|prefix| self.user.starts_with(prefix))
     }
 
+    /// Returns the changed fields, without the notes that a command of Keelson has left, such as
+    /// the time of a backup.
+    pub fn edits(&self) -> impl Iterator<Item = &Field> {
+        let is_note = |field: &Field| {
+            self.manager == "keelson" && field.is_below(&["metadata.annotations[keelson.dev/"])
+        };
+        self.fields.iter().filter(move |field| !is_note(field))
+    }
+
     pub fn object(&self) -> Ref {
         Ref::new(&self.kind, &self.namespace, &self.name)
     }

@@ -34,12 +34,16 @@ pub fn add_to<'a>(
         |it: &Problem| matches!(it.cause, Cause::Pod(CrashedBySpec(.., LogHint::Locked)));
     for problem in problems.filter(|problem| !problem.cause.is(Tag::NoUndo) && !is_locked(problem))
     {
-        let changes = suspects(inquiry, problem)
-            .into_iter()
-            .filter(|(change, _)| told.insert(change.revision));
-        problem
-            .details
-            .extend(changes.map(|(change, may_undo)| describe(inquiry, change, may_undo)));
+        for (change, may_undo) in suspects(inquiry, problem) {
+            if !told.insert(change.revision) {
+                continue;
+            }
+            let detail = describe(inquiry, change, may_undo);
+            let is_offered = matches!(detail, Detail::Changed(.., Some(_)));
+            let others = is_offered.then(|| other_users(inquiry, problem, change.object()));
+            problem.details.push(detail);
+            problem.details.extend(others.flatten());
+        }
     }
     told
 }
@@ -49,10 +53,12 @@ fn suspects<'a>(inquiry: &'a Inquiry, problem: &Problem) -> Vec<(&'a Change, boo
     let chain = problem.chain.iter().rev().map(|link| &link.object);
     let pod = problem.pod(inquiry);
     let is_in_template = problem.cause.is(Tag::InTemplate) || problem.object.kind == "Pod";
+    let is_pull = problem.cause.reason() == "ImagePullFailed";
     let template: Vec<Ref> = match &pod {
         _ if !is_in_template => Vec::new(),
         Some(pod) => pod
             .all_uses()
+            .filter(|_| !problem.cause.is(Tag::Unstarted))
             .map(|used| used.object)
             .chain([inquiry.workload_of(pod), pod.to_ref()])
             .collect(),
@@ -79,7 +85,9 @@ fn suspects<'a>(inquiry: &'a Inquiry, problem: &Problem) -> Vec<(&'a Change, boo
             let is_harmless = |it: &Field| match is_at_fault {
                 true => it.is_below(&["metadata.finalizers", "metadata.ownerReferences"]),
                 false => {
-                    it.is_below(&["metadata", "spec.replicas"]) || it.path.contains("/restartedAt")
+                    it.is_below(&["metadata", "spec.replicas"])
+                        || it.path.contains("/restartedAt")
+                        || (is_pull && !can_break_pull(it))
                 }
             };
             let can_break = match &*change.action {
@@ -88,7 +96,7 @@ fn suspects<'a>(inquiry: &'a Inquiry, problem: &Problem) -> Vec<(&'a Change, boo
                     RESTRICTIONS.contains(&&*object.kind)
                         && inquiry.age(change.time) + APPLY < pod_age
                 }
-                "updated" => !change.fields.iter().all(is_harmless),
+                "updated" => !change.edits().all(is_harmless),
                 action => action == "deleted" && object.kind != "Pod",
             };
             let is_suspect =
@@ -100,6 +108,38 @@ fn suspects<'a>(inquiry: &'a Inquiry, problem: &Problem) -> Vec<(&'a Change, boo
             is_suspect.then(|| (change, is_at_fault || !has_proven()))
         });
     suspects.take(MAX_CHANGES).collect()
+}
+
+/// Returns true for a field of a pod's template that decides which images are pulled, or how.
+fn can_break_pull(field: &Field) -> bool {
+    let in_pod = field.path.rsplit("spec.").next().unwrap_or_default();
+    match in_pod.split_once(']') {
+        Some((list, rest)) if list.to_ascii_lowercase().contains("containers[") => {
+            rest.is_empty() || rest.starts_with(".image")
+        }
+        _ => [
+            "imagePull",
+            "serviceAccount",
+            "containers",
+            "initContainers",
+        ]
+        .iter()
+        .any(|name| in_pod.starts_with(name)),
+    }
+}
+
+/// Names the other workloads that the undoing of a change to a ConfigMap or a Secret would reach.
+fn other_users(inquiry: &Inquiry, problem: &Problem, object: Ref) -> Option<Detail> {
+    if !matches!(&*object.kind, "ConfigMap" | "Secret") {
+        return None;
+    }
+    let own = problem.pod(inquiry).map(|pod| inquiry.workload_of(&pod));
+    let users = inquiry
+        .mentioning::<Pod>(&object.namespace, &format!("\"{}\"", object.name))
+        .filter(|pod| !pod.has_ended() && pod.all_uses().any(|used| used.object == object))
+        .map(|pod| inquiry.workload_of(&pod));
+    let others = BTreeSet::from_iter(users.filter(|user| Some(user) != own.as_ref()));
+    List::if_any(others).map(|others| Detail::UndoReaches(object, others))
 }
 
 /// Returns true if this pod, another of its workload, or the pods before it worked with the change.
@@ -179,7 +219,7 @@ fn describe(inquiry: &Inquiry, change: &Change, may_undo: bool) -> Detail {
                 .iter()
                 .filter(|it| it.revision > change.revision && it.fields.iter().any(is_meant));
             let undo = before.map(|before| (before.revision, later.count()));
-            Detail::Changed(age, author, object, change.fields.iter().collect(), undo)
+            Detail::Changed(age, author, object, change.edits().collect(), undo)
         }
     }
 }

@@ -5,6 +5,7 @@ use std::collections::{BTreeSet, HashMap};
 use serde::{Serialize, Serializer};
 use serde_json::json;
 
+use super::causes::NodeCause::ProcessRestarting;
 use super::causes::{Cause, Detail, Preceding, RuledOut, Tag};
 use crate::model::{Any, Meta, Pod, Time};
 use crate::objects::{PODS, Ref};
@@ -241,6 +242,36 @@ pub fn merged(view: &Visible, problems: impl Iterator<Item = Problem>) -> Vec<Pr
         }
         known.affected.extend(problem.affected);
     }
-    all.sort_by_key(|problem| problem.is_advisory);
+    // Restarts are reported for an hour, so whatever is wrong now goes first.
+    let lingers = |problem: &Problem| matches!(problem.cause, Cause::Node(ProcessRestarting(_)));
+    all.sort_by_key(|problem| (problem.is_advisory, lingers(problem)));
+    all
+}
+
+/// Makes one problem of those in a namespace that differ only in their pods. Pods that get as far
+/// as running must also run the same commands.
+pub fn grouped(view: &Visible, problems: Vec<Problem>) -> Vec<Problem> {
+    let likeness = |problem: &Problem| {
+        let Ref {
+            kind,
+            namespace,
+            name,
+        } = &problem.object;
+        let pod: Pod = (kind == "Pod").then(|| view.find(namespace, name))??;
+        let commands = pod
+            .containers()
+            .filter(|_| !problem.cause.is(Tag::Unstarted))
+            .map(|it| (it.image.clone(), it.command.clone(), it.args.clone()));
+        let (message, _) = problem.cause.words(&Ref::default());
+        Some((namespace.clone(), message, Vec::from_iter(commands)))
+    };
+    let (mut all, mut indices) = (Vec::<Problem>::new(), HashMap::new());
+    for problem in problems {
+        let index = likeness(&problem).map(|key| *indices.entry(key).or_insert(all.len()));
+        match index.and_then(|index| all.get_mut(index)) {
+            Some(known) => known.affected.extend(problem.affected),
+            None => all.push(problem),
+        }
+    }
     all
 }

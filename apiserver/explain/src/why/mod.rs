@@ -13,6 +13,7 @@ mod backups;
 mod between_nodes;
 mod causes;
 mod changes;
+mod dependencies;
 mod finding;
 mod generic;
 mod inquiry;
@@ -149,6 +150,7 @@ fn report(
         // A workload's symptom may follow from any cause in the list. That of a node or of the
         // store does not.
         causes.sort_by_key(|problem| problem.is_symptom() && !problem.object.namespace.is_empty());
+        causes = finding::grouped(view, causes);
     }
     if causes.len() > MAX_CAUSES {
         view.note(format!(

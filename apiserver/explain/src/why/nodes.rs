@@ -29,6 +29,11 @@ fn conditions(inquiry: &Inquiry, node: &Node) -> Vec<Problem> {
             "ProcessHung" => ProcessHung,
             // The others are as old as the agent's last report.
             _ if !node.is_ready() => return None,
+            // A machine may have several nodes, and each has this condition.
+            "ProcessRestarting" => {
+                let cause = ProcessRestarting(condition.message.clone());
+                return Some(cause.of(node).shared(&condition.message));
+            }
             "PodTrafficBlocked" => PodTrafficBlocked,
             "MemoryPressure" | "DiskPressure" | "PIDPressure" => {
                 return Some(pressure::condition(inquiry, node, condition).since(condition.since));

@@ -136,6 +136,10 @@ pub fn start_error(message: &str, container: &Container) -> StartError {
 pub enum ProbeError {
     NoProgram,
     NoPath,
+    /// The response has another status in the range of 400.
+    Rejected,
+    /// The application's log shows that it has rejected the header `Host`.
+    WrongHost,
     Refused,
     Timeout,
     Other,
@@ -151,6 +155,7 @@ pub fn probe_error<'a>(message: &'a str, kind: &str) -> Option<(&'a str, ProbeEr
     let phrases = [
         ("executable file not found|\": stat ", ProbeError::NoProgram),
         ("statuscode: 404", ProbeError::NoPath),
+        ("statuscode: 4", ProbeError::Rejected),
         ("refused", ProbeError::Refused),
         ("deadline exceeded|timed out", ProbeError::Timeout),
     ];

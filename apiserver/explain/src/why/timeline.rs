@@ -1,14 +1,15 @@
 //! What changed just before a problem began: objects, settings, versions, pushed images and
 //! reboots.
 //!
-//! These are listed for their time and their place alone, so nothing is concluded from them, and no
-//! way back is offered. An overview goes into archives for bug reports, so the fields of objects
-//! are named without their values.
+//! These are listed because the problem's objects [depend](super::dependencies) on them, and for
+//! their time. So nothing is concluded from them, and no way back is offered. An overview goes into
+//! archives for bug reports, so the fields of objects are named without their values.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use keelson_questions::findings::AGENT_SETTINGS;
 
+use super::dependencies::Dependencies;
 use super::prelude::*;
 use super::symptoms;
 use crate::view::history::{Change, Field};
@@ -23,14 +24,6 @@ const RETURN: i64 = 300;
 /// Observations do not say when they began, and are kept for so many seconds. A warning that is
 /// older has ceased.
 const RETENTION: i64 = 600;
-const HARMLESS_WHEN_NEW: [&str; 6] = [
-    "ClusterRole",
-    "ClusterRoleBinding",
-    "CustomResourceDefinition",
-    "Namespace",
-    "PersistentVolume",
-    "Pod",
-];
 const MAX_NODES: usize = 3;
 const MAX_CHANGES: usize = 5;
 
@@ -91,10 +84,11 @@ pub fn add_to(inquiry: &Inquiry, problem: &mut Problem, told: &BTreeSet<i64>) {
             inquiry.sources.changes_between(oldest, newest - SKEW),
             BTreeSet::new(),
         );
+        let dependencies = Dependencies::of(inquiry, problem, &nodes);
         let related = all
             .iter()
             .rev()
-            .filter(|it| is_within(it.time, SKEW) && is_related(problem, &nodes, it));
+            .filter(|it| is_within(it.time, SKEW) && dependencies.are_touched_by(it));
         let objects = related
             .filter(|change| !told.contains(&change.revision) && seen.insert(change.object()));
         changes.sort_by_key(|(time, _)| std::cmp::Reverse(*time));
@@ -173,37 +167,13 @@ fn differences(old: &str, new: &str) -> Vec<String> {
     changed.map(describe).collect()
 }
 
-/// Returns true for a change to the whole cluster, to the problem's nodes, or in its namespaces.
-fn is_related(problem: &Problem, nodes: &[Node], change: &Change) -> bool {
-    let is_shared = change.namespace.is_empty() || change.namespace == "kube-system";
-    let mut own = problem
-        .chain
-        .iter()
-        .map(|link| &link.object)
-        .chain([&problem.object])
-        .chain(&problem.involved);
-    match (&*change.kind, &*change.action) {
-        (_, "existed" | "absent") | ("CertificateSigningRequest", _) => false,
-        (kind, "created") if HARMLESS_WHEN_NEW.contains(&kind) => false,
-        ("Node", _) => nodes.is_empty() || nodes.iter().any(|node| node.name == change.name),
-        _ if is_shared => true,
-        // What is new in a namespace has mostly come with the workload. A new restriction is among
-        // the details.
-        (_, action) => {
-            action != "created"
-                && problem.object.kind != "Node"
-                && own.any(|it| it.namespace == change.namespace)
-        }
-    }
-}
-
 fn of_object(change: &Change) -> Changed {
     let verb = match &*change.action {
         "created" => "created",
         "updated" => "changed",
         _ => "deleted",
     };
-    let fields = List::if_any(change.fields.iter().map(|field| &field.path))
+    let fields = List::if_any(change.edits().map(|field| &field.path))
         .filter(|_| change.action == "updated");
     Changed::Object(change.author(), verb, change.object(), fields)
 }

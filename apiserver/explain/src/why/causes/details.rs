@@ -66,7 +66,9 @@ lines! {
 
     Sets(field: String): "it sets {field}";
     KeysChanged(author: String, keys: List, age: Age): "{author} changed {keys} in it {age} ago";
-    Created(age: Age, author: String, object: Ref): "{age} ago, {author} created {object}. To undo it: kubectl delete {object:#}";
+    Created(age: Age, author: String, object: Ref):
+        "{age} ago, {author} created {object}. To undo it, and lift all that it restricts: kubectl delete {object:#}";
+    UndoReaches(object: Ref, others: List): "that would also change {object} for {others}";
     Deleted(age: Age, author: String, object: Ref): "{age} ago, {author} deleted {object}. To undo it: keelson undelete {object:#}";
     Replaced(age: Age, author: String, object: Ref): "{age} ago, {author} deleted {object}, which has been created again";
     /// `undo` has the revision before the change, and the number of changes after it.

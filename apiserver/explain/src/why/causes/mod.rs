@@ -125,6 +125,8 @@ pub enum Tag {
     BreaksStart,
     /// Another pod template may mend it.
     InTemplate,
+    /// The pod has not come to running a command, or to reading a ConfigMap or a Secret.
+    Unstarted,
     /// To undo a recent change would not mend it, or would do harm.
     NoUndo,
 }

@@ -90,9 +90,15 @@ causes! {
     AllowedByOther(other: Ref, direction: Direction) [Advisory]:
         ("{other} allows all {} for pods of {this}, and policies only add up", direction.name()), "narrow that policy, or delete it";
     IngressDenied(policies: List, flow: Flow): "no ingress rule of {policies} allows {flow}",
-        ("add an ingress rule for {} port {} {POD_PORT} in namespace {}", flow.protocol, flow.port, this.namespace);
+        ("if that client should get in, add an ingress rule for {} port {} {POD_PORT} in namespace {}. \
+          That opens the port of all pods that the policy selects", flow.protocol, flow.port, this.namespace);
+    /// `own` is the Service of the client's namespace that has the name of the server's.
+    OtherCopyDenied(policies: List, flow: Flow, own: Ref) as IngressDenied [NoUndo]:
+        ("no ingress rule of {policies} allows {flow}, and the client's namespace {} has a {own} of its own", own.namespace),
+        ("if the client is a copy, have it connect to {}.{}. A rule for it would give it the other namespace's data", own.name, own.namespace);
     EgressDenied(policies: List, flow: Flow): "no egress rule of {policies} allows {flow}",
-        ("add an egress rule for {} port {} {POD_PORT} in namespace {}", flow.protocol, flow.port, this.namespace);
+        ("if that server should be reached, add an egress rule for {} port {} {POD_PORT} in namespace {}. \
+          That lets out all pods that the policy selects", flow.protocol, flow.port, this.namespace);
     DnsDenied(policies: List, pod: Ref): "no egress rule of {policies} allows DNS, so {pod} cannot look up names",
         "add an egress rule for UDP and TCP port 53 to namespace kube-system";
     PolicyDrops(flow: Flow, times: Times) [NoUndo]: "a NetworkPolicy that you may not read drops {flow} {times}",

@@ -44,6 +44,9 @@ causes! {
 
     ProcessHung(recorded: String): "{this} has ProcessHung: {recorded}",
         "wait a minute for the supervisor to replace it; if it stays, check that machine's disks and load";
+    ProcessRestarting(recorded: String) [Symptom]: "Keelson's own processes restart on the machine of {this}: {recorded}",
+        ("see why in `keelson logs COMPONENT --machine {}`; after SIGKILL, `sudo dmesg` there shows whether memory ran out. \
+          This ends within an hour, or with `sudo keelson up`", quoted(&this.name));
     PodTrafficBlocked(recorded: String): "{this} has PodTrafficBlocked: {recorded}", "type that as root on the node's machine";
     EvictionThreshold(shortage: Shortage) [Repels]:
         ("the eviction threshold {}<{} is too high for {this}, which has {} in all", shortage.signal,

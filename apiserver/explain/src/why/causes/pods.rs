@@ -10,14 +10,14 @@ use crate::why::recorded::{Obstacle, ProbeError, StartError, is_attached_elsewhe
 causes! {
     enum PodCause in Pod about this [];
 
-    SchedulingGated(gates: List): "{this} is held back by the scheduling gate {gates}",
+    SchedulingGated(gates: List) [Unstarted]: "{this} is held back by the scheduling gate {gates}",
         "check the controller that owns the gate, or remove it from spec.schedulingGates";
     SchedulerSilent(age: Age) as NoScheduler [NoUndo, Symptom]: "the scheduler has not tried to schedule {this} in {age}",
         "see whether it runs: keelson status";
-    NoScheduler(name: String, age: Age) [InTemplate]: "no scheduler named {name} has tried to schedule {this} in {age}",
+    NoScheduler(name: String, age: Age) [InTemplate, Unstarted]: "no scheduler named {name} has tried to schedule {this} in {age}",
         "start that scheduler, or leave schedulerName out";
     /// `change` is what the scheduler says would make the pod fit the closest node.
-    Unschedulable(recorded: String, obstacles: Vec<Obstacle>, change: Option<String>) [InTemplate, OfCluster]:
+    Unschedulable(recorded: String, obstacles: Vec<Obstacle>, change: Option<String>) [InTemplate, Unstarted, OfCluster]:
         "no node can take {this}: {recorded}", ("{}", change.as_deref().unwrap_or(remedy(obstacles.first())));
     Preempted(workload: Ref, by: String) as Unschedulable [NoUndo]:
         ("a pod of {workload} was preempted by one of a higher priority{}", after(", ", by)),
@@ -33,7 +33,7 @@ causes! {
         "the pod fails after a back-off; if the node has recovered, delete it to have it replaced at once";
     PodDeadline as DeadlineExceeded [Symptom]: "{this} ran longer than its activeDeadlineSeconds",
         "see in its log and its events whether it worked all that time, or waited";
-    SysctlForbidden(recorded: String) as EndedByNode [InTemplate]: "{this} was ended by its node (SysctlForbidden): {recorded}",
+    SysctlForbidden(recorded: String) as EndedByNode [InTemplate, Unstarted]: "{this} was ended by its node (SysctlForbidden): {recorded}",
         "leave that sysctl out, or allow it with the agent's --allowed-unsafe-sysctls";
     EndedByNode(reason: String, recorded: String): "{this} was ended by its node ({reason}): {recorded}",
         "a pod that has failed never starts again: delete it, and create it anew unless a controller does";
@@ -53,22 +53,22 @@ causes! {
         "kubectl delete {this:#}, which keeps its PersistentVolumeClaims; \
          the annotation keelson.dev/replace-stuck-pods=true does that by itself";
 
-    ImageNotFound(image: String, error: String) as ImagePullFailed [InTemplate]:
+    ImageNotFound(image: String, error: String) as ImagePullFailed [InTemplate, Unstarted]:
         "the image {image} of {this} cannot be pulled: {error}", "correct the image's name or tag, or push the image";
-    ImageNotLoaded(image: String) as ImagePullFailed [InTemplate]:
+    ImageNotLoaded(image: String) as ImagePullFailed [InTemplate, Unstarted]:
         "the image {image} of {this} is not on its node, and its imagePullPolicy is Never",
         "load the image on the node (keelson images load), or change imagePullPolicy";
     ImageNotHeld(image: String, error: String) as ImagePullFailed [NoUndo, Symptom, Silence]:
         "the pushed image {image} of {this} cannot be fetched: {error}", "see which nodes hold it: keelson images list";
-    ImagePullFailed(image: String, error: String) [InTemplate, Symptom]: "the image {image} of {this} cannot be pulled: {error}",
+    ImagePullFailed(image: String, error: String) [InTemplate, Unstarted, Symptom]: "the image {image} of {this} cannot be pulled: {error}",
         "see whether the registry's name is right, and whether the node reaches it";
-    PullDenied(image: String) as ImagePullFailed [InTemplate]: "the registry denies {this} the image {image}",
+    PullDenied(image: String) as ImagePullFailed [InTemplate, Unstarted]: "the registry denies {this} the image {image}",
         "check the image's name, and give the pod an imagePullSecret for this registry";
-    NoPullSecret(unused: String) as ImagePullFailed [InTemplate]: "{this} has no imagePullSecrets, and its registry asks for a login",
+    NoPullSecret(unused: String) as ImagePullFailed [InTemplate, Unstarted]: "{this} has no imagePullSecrets, and its registry asks for a login",
         "name one in imagePullSecrets, such as {unused}";
     PullSecretTooLate(account: Ref) as ImagePullFailed [NoUndo]: "{this} is older than the imagePullSecrets of {account}",
         "create the pod again";
-    PullSecretMissing(secret: Ref) as ImagePullFailed [InTemplate]: "{secret} does not exist, and {this} needs it to pull its image",
+    PullSecretMissing(secret: Ref) as ImagePullFailed [InTemplate, Unstarted]: "{secret} does not exist, and {this} needs it to pull its image",
         "create it in the pod's namespace, or correct the name in imagePullSecrets";
     PullSecretType(secret: Ref, kind: String, registry: String) as ImagePullFailed:
         "{secret} has the type {kind}, and not kubernetes.io/dockerconfigjson", ("{CREATE_SECRET}{}", quoted(registry));
@@ -179,7 +179,8 @@ pub struct FailedProbe {
     pub timeout: i64,
     pub recorded: String,
     pub error: ProbeError,
-    /// The probe asks for a program, a path or a port that the container was seen not to have.
+    /// The probe asks for a program, a path, a port or a host that the container was seen not to
+    /// have.
     pub is_mistake: bool,
 }
 
@@ -199,6 +200,9 @@ impl FailedProbe {
             ProbeError::NoProgram => {
                 "use a program that the image has, or httpGet or tcpSocket".to_owned()
             }
+            ProbeError::WrongHost => format!(
+                "the application rejects the pod's address as a Host: give the {kind}Probe httpHeaders with a Host that it serves"
+            ),
             _ if self.is_mistake => {
                 format!("make the {kind}Probe and the application agree on the port and the path")
             }
@@ -215,7 +219,7 @@ impl FailedProbe {
 macro_rules! hints {
     ($($variant:ident $(($path:ident))?: $why:tt, $next:literal;)*) => {
         /// What in a pod's spec brings about an error in a container's log. Some name the path of a
-        /// volume.
+        /// volume, or a variable.
         #[derive(Debug, PartialEq)]
         pub enum LogHint { $($variant $({ $path: String })?),* }
 
@@ -249,6 +253,8 @@ hints! {
         "build the image for the node's architecture";
     AddressInUse: "its port is taken: the containers of a pod share their ports, and with hostNetwork the node's", "give it another port";
     NoToken: "it needs its service account's token, which is not mounted", "set automountServiceAccountToken: true";
+    ServiceVariable(variable): "it reads {variable}, which the Service of that name sets to tcp://…",
+        "set enableServiceLinks: false, or set that variable yourself";
     ServiceLink: "it reads a variable that a Service of that name sets to tcp://…, as a Service redis does with REDIS_PORT",
         "set enableServiceLinks: false, or set that variable yourself";
     Localhost: "it connects to localhost, which is the pod itself", "unless another of its containers should listen there, use the name of the server's Service";

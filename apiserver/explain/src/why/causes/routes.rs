@@ -39,6 +39,15 @@ fn unserved(this: &Ref, event: &Option<String>, general: &str) -> String {
     )
 }
 
+fn set_protocol(route: &Ref) -> String {
+    match route.kind.as_str() {
+        "Ingress" => format!(
+            "set the annotation {NGINX}/backend-protocol to what the backend speaks: HTTP, HTTPS, GRPC or GRPCS"
+        ),
+        _ => "give the Service's port the right appProtocol, and a backend that speaks TLS a BackendTLSPolicy".to_owned(),
+    }
+}
+
 causes! {
     enum RouteCause in Route about this [];
 
@@ -100,18 +109,16 @@ causes! {
         "see whether the backend listens on the Service's targetPort, and whether the gateway's node reaches it";
     BackendUntrusted(sent: Sent): "{sent}", "correct the BackendTLSPolicy, or the backend's certificate";
     BackendBroke(sent: Sent) [Symptom]: "{sent}", "see in the backend's log why it closes connections, and whether it speaks what it is sent";
-    ProtocolMismatch(sent: Sent, protocol: String, speaks_no_tls: bool):
-        ("the backend is sent {}: {sent}", match protocol.as_str() {
-            _ if *speaks_no_tls => "TLS, and seems to expect plain HTTP",
-            "HTTP" => "plain HTTP/1.1, and seems to expect TLS or gRPC",
-            "GRPC" => "HTTP/2 without TLS, and seems to expect HTTP/1.1 or TLS",
-            "HTTPS" => "HTTP/1.1 over TLS, and seems to expect gRPC",
-            _ => "HTTP/2 over TLS, and seems to expect HTTP/1.1",
+    BackendWithoutTls(sent: Sent) as ProtocolMismatch: "the backend is sent TLS, and does not speak it: {sent}", ("{}", set_protocol(this));
+    /// A backend that fails on each request looks the same.
+    ProtocolMismatch(sent: Sent, protocol: String) [Symptom]:
+        ("the backend is sent {}, and has served no request: {sent}", match protocol.as_str() {
+            "HTTP" => "plain HTTP/1.1",
+            "GRPC" => "HTTP/2 without TLS",
+            "HTTPS" => "HTTP/1.1 over TLS",
+            _ => "HTTP/2 over TLS",
         }),
-        ("{}", match this.kind.as_str() {
-            "Ingress" => format!("set the annotation {NGINX}/backend-protocol to what the backend speaks: HTTP, HTTPS, GRPC or GRPCS"),
-            _ => "give the Service's port the right appProtocol, and a backend that speaks TLS a BackendTLSPolicy".to_owned(),
-        });
+        ("see in its log whether it fails on these requests, or expects another protocol. For that, {}", set_protocol(this));
     PrefixKept(times: Times) as BackendNotFoundPath [Advisory]:
         "the backend of {this} responds with 404 to the path that the gateway passes on with its prefix {times}",
         "make the application serve below that prefix, or remove it with the annotation {NGINX}/rewrite-target or a URLRewrite filter";

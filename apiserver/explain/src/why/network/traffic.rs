@@ -252,6 +252,13 @@ impl Failure<'_> {
                     .detail(self.effect()),
             );
         }
+        if direction == Direction::Ingress
+            && let Some(own) = self.own_copy_of_server()
+        {
+            let cause = OtherCopyDenied(policies.iter().collect(), self.flow(), own);
+            let problem = self.own(cause).detail(self.effect());
+            return Some(policies.into_iter().fold(problem, Problem::involving));
+        }
         let peer = if direction == Direction::Egress {
             server
         } else {
@@ -266,6 +273,24 @@ impl Failure<'_> {
             Identity::HiddenPod(_) => Some(Detail::HiddenPeer),
             _ => Some(Detail::OutsidePeer(peer.address)),
         }))
+    }
+
+    /// Finds a Service in the client's namespace with the name of one that leads to the server in
+    /// another, as a staging copy has.
+    fn own_copy_of_server(&self) -> Option<Ref> {
+        let (client, server) = (self.traffic.client.pod()?, self.traffic.server.pod()?);
+        if client.namespace == server.namespace {
+            return None;
+        }
+        Service::each(self.inquiry.entries_if_allowed(SERVICES, &server.namespace))
+            .filter(|service| service.selects(server))
+            .find_map(|service| {
+                self.inquiry
+                    .find::<Service>(&client.namespace, &service.name)
+            })
+            // Replicas in several namespaces are meant to reach each other, and so is an alias.
+            .filter(|own| !own.selects(client) && !own.spec.selector.is_empty())
+            .map(|own| own.to_ref())
     }
 
     fn without_endpoint(&self, service: &Service) -> Vec<Problem> {

@@ -1,5 +1,6 @@
 //! Errors in a container's last log lines that its pod's spec brings about.
 
+use super::excerpt::{self, has_word, is_error};
 use super::start;
 use crate::why::prelude::*;
 use crate::why::storage;
@@ -7,22 +8,23 @@ use crate::why::storage;
 const MAX_CONTAINERS: usize = 3;
 const MAX_QUOTE_LENGTH: usize = 160;
 
-/// Makes a crash say what the log adds to it.
-pub fn interpret(inquiry: &Inquiry, problem: &mut Problem, pod: &Pod) {
+/// Shows the part of a container's log that matters, and makes the problem say what that adds.
+pub fn interpret(inquiry: &Inquiry, problem: &mut Problem, pod: &Pod, log: &[String]) {
+    if let Cause::Pod(NotReady(_, probe) | KilledByProbe(_, probe)) = &mut problem.cause
+        && probe.error == ProbeError::Rejected
+        && let Some(key) = log.iter().rposition(|line| rejects_host(line, pod))
+    {
+        (probe.error, probe.is_mistake) = (ProbeError::WrongHost, true);
+        problem.log = excerpt::around(log, Some(key));
+        return;
+    }
+    let key = excerpt::key_line(log);
+    problem.log = excerpt::around(log, key);
     let Cause::Pod(Crashed(container, code, error, _)) = &mut problem.cause else {
         return;
     };
-    let mut lines = problem
-        .log
-        .iter()
-        .rev()
-        .filter(|line| !line.trim().is_empty());
-    let line = lines.clone().find(|line| is_error(line)).or(lines.next());
-    error.extend(
-        line.iter()
-            .flat_map(|line| line.chars())
-            .take(MAX_QUOTE_LENGTH),
-    );
+    let line = key.map(|key| log[key].trim()).unwrap_or_default();
+    error.extend(line.chars().take(MAX_QUOTE_LENGTH));
     if let Some(hint) = pod
         .container(&container.name)
         .and_then(|spec| hint(inquiry, &problem.log.join("\n"), pod, spec))
@@ -64,18 +66,43 @@ pub fn of_running_pod(inquiry: &Inquiry, pod: &Pod) -> Option<Problem> {
                 return None;
             };
             let mut problem = LogsError(container.name.clone(), hint).of(pod);
-            problem.log = log;
+            problem.log = excerpt::around(&log, None);
             Some(problem)
         })
 }
 
-fn has_word(text: &str, words: &[&str]) -> bool {
-    text.split(|sign: char| !sign.is_ascii_alphabetic())
-        .any(|own| words.iter().any(|it| own.eq_ignore_ascii_case(it)))
+/// Returns true if the application has logged that it does not serve the pod's address as a host
+/// name, as Django and Rails do. An HTTP probe sends that address.
+fn rejects_host(line: &str, pod: &Pod) -> bool {
+    let mut words = line.split(|sign: char| !sign.is_ascii_hexdigit() && !".:".contains(sign));
+    let is_address = |word: &str| {
+        let rest = word.strip_prefix(&pod.status.pod_ip);
+        rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(':'))
+    };
+    has_word(line, &["host", "hosts"])
+        && has_word(line, &["invalid", "blocked", "disallowed", "untrusted"])
+        && words.any(is_address)
 }
 
-fn is_error(line: &str) -> bool {
-    has_word(line, &["error", "fatal", "failed", "denied"])
+/// Finds the variable `NAME_PORT` that a Service has set to a URL, if the log, which is in
+/// lowercase, has its value or calls it invalid.
+fn service_variable(
+    inquiry: &Inquiry,
+    log: &str,
+    pod: &Pod,
+    container: &Container,
+) -> Option<String> {
+    let is_invalid =
+        has_word(log, &["invalid", "parse", "integer"]) && container.env_from.is_empty();
+    let services = Service::each(inquiry.entries_if_allowed(SERVICES, &pod.namespace));
+    services.filter(|it| !it.is_headless()).find_map(|service| {
+        let variable = format!("{}_port", service.name.replace('-', "_"));
+        let mut words = log.split(|sign: char| !sign.is_ascii_alphanumeric() && sign != '_');
+        let is_quoted = log.contains(&format!("tcp://{}:", service.spec.cluster_ip))
+            || (is_invalid && words.any(|word| word == variable));
+        let variable = variable.to_ascii_uppercase();
+        (is_quoted && container.env.iter().all(|it| it.name != variable)).then_some(variable)
+    })
 }
 
 fn hint(inquiry: &Inquiry, log: &str, pod: &Pod, container: &Container) -> Option<LogHint> {
@@ -147,6 +174,12 @@ fn hint(inquiry: &Inquiry, log: &str, pod: &Pod, container: &Container) -> Optio
         _ if says("address already in use|address in use") => LogHint::AddressInUse,
         _ if says("serviceaccount/") && spec.automount_service_account_token == Some(false) => {
             LogHint::NoToken
+        }
+        _ if has_links
+            && !says("refused|timed out|timeout|unreachable")
+            && let Some(variable) = service_variable(inquiry, &log, pod, container) =>
+        {
+            LogHint::ServiceVariable { variable }
         }
         _ if says("tcp://") && says("invalid|parse|number|integer") && has_links => {
             LogHint::ServiceLink

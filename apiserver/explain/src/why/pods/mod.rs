@@ -4,6 +4,7 @@ mod commands;
 mod configuration;
 mod containers;
 mod environment;
+mod excerpt;
 mod logs;
 mod pulls;
 pub mod running;
@@ -185,11 +186,7 @@ pub fn add_evidence(inquiry: &Inquiry, problem: &mut Problem) {
     }) = problem.log_source.take()
         && let Some(pod) = inquiry.find(&pod.namespace, &pod.name)
     {
-        problem.log = inquiry
-            .sources
-            .ask
-            .last_lines(&pod, &container, previous)
-            .unwrap_or_default();
-        logs::interpret(inquiry, problem, &pod);
+        let log = inquiry.sources.ask.last_lines(&pod, &container, previous);
+        logs::interpret(inquiry, problem, &pod, &log.unwrap_or_default());
     }
 }

@@ -3,8 +3,6 @@
 
 mod responses;
 
-use std::collections::BTreeSet;
-
 use keelson_host_claims::INGRESS_ERROR;
 use keelson_host_claims::reservations::{CONFIG_MAP, Reservations};
 use x509_parser::extensions::GeneralName;
@@ -15,10 +13,7 @@ use super::network::ports;
 use crate::why::prelude::*;
 
 pub fn ingress(inquiry: &Inquiry, ingress: &Route) -> Finding {
-    let backends = ingress
-        .backends()
-        .map(|(name, port)| (&*ingress.namespace, name, port));
-    let mut problems = of_backends(inquiry, ingress, backends.collect());
+    let mut problems = of_backends(inquiry, ingress);
     for tls in ingress
         .tls()
         .iter()
@@ -116,13 +111,9 @@ fn unserved(ingress: &Route, events: &[Event], has_bad_secret: bool) -> Option<R
     Some(cause(event(reason)))
 }
 
-/// Takes the namespace, the name and the port of each Service.
-fn of_backends(
-    inquiry: &Inquiry,
-    route: &Meta,
-    backends: BTreeSet<(&str, &str, String)>,
-) -> Vec<Problem> {
-    let problems = backends.into_iter().flat_map(|(namespace, name, port)| {
+fn of_backends(inquiry: &Inquiry, route: &Route) -> Vec<Problem> {
+    let backends = route.backends().into_iter();
+    let problems = backends.flat_map(|(namespace, name, port)| {
         match inquiry.lookup::<Service>(SERVICES, namespace, name) {
             Lookup::Found(it) if it.lacks_port(&port) => {
                 vec![ports::no_such_port(&it, &port)]
@@ -156,11 +147,7 @@ pub fn gateway_api(inquiry: &Inquiry, route: &Route, mut finding: Finding) -> Fi
         }
     }
     if problems.is_empty() {
-        let backends = route.spec.rules.iter().flat_map(|rule| &rule.backend_refs);
-        let services =
-            backends.filter(|it| matches!(&*it.kind, "" | "Service") && it.weight != Some(0));
-        let services = services.map(|it| (within(&it.namespace), &*it.name, it.port.to_string()));
-        *problems = of_backends(inquiry, route, services.collect());
+        *problems = of_backends(inquiry, route);
     }
     if route.kind.ends_with("Route") {
         problems.extend(responses::of_route(inquiry, route, !problems.is_empty()));

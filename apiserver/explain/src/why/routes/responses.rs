@@ -36,7 +36,7 @@ pub fn of_route(inquiry: &Inquiry, route: &Route, has_problem: bool) -> Vec<Prob
     }
     let routed = kinds
         .values()
-        .filter_map(|all| of_kind(route, all, has_problem));
+        .filter_map(|all| of_kind(inquiry, route, all, has_problem));
     routed
         .chain(
             without_rule(inquiry, route, unrouted)
@@ -45,7 +45,12 @@ pub fn of_route(inquiry: &Inquiry, route: &Route, has_problem: bool) -> Vec<Prob
         .collect()
 }
 
-fn of_kind(route: &Route, all: &[&Response], has_problem: bool) -> Option<Problem> {
+fn of_kind(
+    inquiry: &Inquiry,
+    route: &Route,
+    all: &[&Response],
+    has_problem: bool,
+) -> Option<Problem> {
     let last = all
         .iter()
         .min_by_key(|response| response.seen.map(|seen| seen.seconds_ago))?;
@@ -59,6 +64,7 @@ fn of_kind(route: &Route, all: &[&Response], has_problem: bool) -> Option<Proble
         error: last.error.clone(),
         times,
     };
+    let may_mismatch = || never && !(last.protocol == "HTTP" && speaks_plain_http(inquiry, route));
     let cause = match last.reason() {
         Reason::BodyTooLarge => BodyTooLarge(sent),
         Reason::RateLimit => RateLimited(sent),
@@ -77,16 +83,15 @@ fn of_kind(route: &Route, all: &[&Response], has_problem: bool) -> Option<Proble
         Reason::ConnectFailed => BackendUnreachable(sent),
         Reason::Untrusted => BackendUntrusted(sent),
         Reason::ResponseTimeout => BackendTimeout(sent),
-        Reason::InvalidResponse if !never => BackendBroke(sent),
-        reason @ (Reason::InvalidResponse | Reason::NoTls) => {
-            ProtocolMismatch(sent, last.protocol.clone(), reason == Reason::NoTls)
-        }
+        Reason::NoTls => BackendWithoutTls(sent),
+        Reason::InvalidResponse if may_mismatch() => ProtocolMismatch(sent, last.protocol.clone()),
+        Reason::InvalidResponse => BackendBroke(sent),
         // Clients bring on the gateway's other errors.
         Reason::Other if !last.error.is_empty() => return None,
         Reason::Other => match last.status {
             300..400 => RedirectLoop(times),
-            400 if never && last.protocol == "HTTP" => {
-                ProtocolMismatch(sent, last.protocol.clone(), false)
+            400 if last.protocol == "HTTP" && may_mismatch() => {
+                ProtocolMismatch(sent, last.protocol.clone())
             }
             404 => wrong_path(route, &last.path, never)?(times),
             _ => return None,
@@ -100,6 +105,23 @@ fn of_kind(route: &Route, all: &[&Response], has_problem: bool) -> Option<Proble
     } else {
         problem.advisory(true)
     })
+}
+
+/// Returns true if each backend has a pod that passes a plain HTTP probe on the route's port.
+fn speaks_plain_http(inquiry: &Inquiry, route: &Route) -> bool {
+    let is_probed = |(namespace, name, port): (&str, &str, String)| {
+        let service: Service = inquiry.find(namespace, name)?;
+        let pod = Pod::each(inquiry.behind(&service)).find(Pod::is_ready)?;
+        let port = service.port(&port)?.target_in(&pod)?;
+        let probes = pod.containers().flat_map(Container::probes);
+        let mut targets = probes.filter_map(|probe| probe.http_get.as_ref());
+        Some(
+            targets
+                .any(|it| it.scheme != "HTTPS" && pod.port_number("TCP", &it.port) == Some(port)),
+        )
+    };
+    let mut backends = route.backends().into_iter();
+    backends.all(|backend| is_probed(backend) == Some(true))
 }
 
 /// A backend that has served other requests is only blamed if it does not know the rule's own path.
